@@ -19,6 +19,7 @@ import type { StoredEntry } from '../../replica/entries/entry.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId } from '../record/subject.ts'
 import type { ConflictRecord } from '../record/conflict-record.ts'
+import { twinsOfPicks } from '../record/crossed-picks.ts'
 import { ifDisputed, mayBeContested } from '../rules/entry-state.ts'
 import { isUserKey } from '../rules/finding.ts'
 import { areHolders } from '../rules/race.ts'
@@ -122,6 +123,9 @@ export function markRecord(rows: ConflictRows, space: Pick<Space, 'id'>, stored:
   if (subject === undefined || conflictId(space.id, subject) !== stored.id) return
   // A decision on an entry also decides the claims that guard it.
   if (subject[0] === 'entry') rows.changed(subject[1])
-  const mayBeOpen = stored.list('found').length + stored.rivalDecisions.length > 0
-  if (mayBeOpen || rows.get(stored.id) !== undefined) rows.mark(subject)
+  const hasWork =
+    stored.list('found').length + stored.rivalDecisions.length + stored.acceptedViolations.length > 0 ||
+    stored.decisions.some(({ losers }) => losers.length > 0)
+  if (hasWork || rows.get(stored.id) !== undefined) rows.mark(subject)
+  for (const twin of twinsOfPicks(stored)) rows.mark(twin)
 }

@@ -1,7 +1,8 @@
 /** Picks between records: by a person, by a policy and in bulk. */
 import { expect, test } from 'vitest'
-import { begin, set, type History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import { begin, set, syncMethods, type History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import type { Fields } from '../../base/encoding/value.ts'
+import { limits } from '../../base/limits.ts'
 import { prng } from '../../base/prng.ts'
 import { record } from '../../crdt/types/record.ts'
 import { defineSpace } from '../../open/define-space.ts'
@@ -32,7 +33,9 @@ function losersAt(site: Site): string[] {
   return site.keys().filter((key) => (site.read(key, record) as Fields)['status'] === 'waitlisted')
 }
 
-const policy = (resolution: 'keep-first' | 'keep-last'): RuleSetOptions => ({ policies: [{ name: 'age', resolution }] })
+const policy = (resolution: 'keep-first' | 'keep-last', { rule }: RuleDeclaration): RuleSetOptions => ({
+  policies: [{ name: 'age', resolution, rules: [rule] }],
+})
 const ranges = (all: Readonly<Record<string, readonly [number, number]>>): Records =>
   Object.fromEntries(Object.entries(all).map(([key, [from, to]]) => [key, { from, to }]))
 const hours = (all: Readonly<Record<string, number>>): Records =>
@@ -109,12 +112,16 @@ test('[M127] a record with which the sum cannot fit cannot be kept, and loses to
     sides: [{ canPick: false }, { canPick: true }],
     advice: expect.stringContaining('with huge') as unknown,
   })
-  expect(losersAt(violating(bound, records, policy('keep-first'))[1])).toEqual(['huge'])
+  expect(losersAt(violating(bound, records, policy('keep-first', bound))[1])).toEqual(['huge'])
 })
 
 test('[M128] a policy goes on until a group of more records than a conflict names fits, and keeps the oldest', () => {
   const keys = Array.from({ length: 80 }, (_, at) => `k${String(at).padStart(2, '0')}`)
-  const [, site] = violating(bound, hours(Object.fromEntries(keys.map((key) => [key, 10]))), policy('keep-first'))
+  const [, site] = violating(
+    bound,
+    hours(Object.fromEntries(keys.map((key) => [key, 10]))),
+    policy('keep-first', bound),
+  )
   expect([site.open(), losersAt(site)]).toEqual([[], keys.slice(4)])
 })
 
@@ -139,7 +146,7 @@ test('[M128] a policy makes no record lose by a step that `transition` forbids, 
   site.write('ada', record, 'set', { fields: { seat: 1, status: 'booked' } }, 'ada')
   site.write('bob', record, 'set', { fields: { seat: 1, status: 'seated' } }, 'bob')
   const steps = { booked: ['waitlisted', 'seated'], seated: ['left'] }
-  site.declare([unique, { rule: 'transition', field: 'status', steps }], 1, policy('keep-first'))
+  site.declare([unique, { rule: 'transition', field: 'status', steps }], 1, policy('keep-first', unique))
   expect([site.open().length, losersAt(site)]).toEqual([1, []])
   site.pick('ada')
   expect([site.open(), losersAt(site)]).toEqual([[], ['bob']])
@@ -155,7 +162,7 @@ test('[M127] a pick says that the overlap with a further record stays open', () 
 test('[M128] age is that of the values in dispute, so neither a note nor a confirmation makes a record younger', () => {
   const [history, left, right] = begin({
     rule: overlap,
-    options: policy('keep-first'),
+    options: policy('keep-first', overlap),
     before: set('moved', { from: 20, to: 21 }),
   })
   set('first', { from: 0, to: 5 })(left)
@@ -179,7 +186,7 @@ test('[M128] opposite picks are a conflict if persons made them, and none if one
   byPersons.heal()
   expect(byPersons.agreed()).toMatchObject([{ state: 'open', kind: 'decisions' }])
 
-  const [history, ...sites] = begin({ rule: overlap, options: policy('keep-first') })
+  const [history, ...sites] = begin({ rule: overlap, options: policy('keep-first', overlap) })
   const [first, second, third] = sites
   for (const [at, site] of sites.entries()) set(`k${at}`, { from: 4 * at, to: 4 * at + 5 })(site)
   for (const site of sites) if (site !== second) site.pullAll(second)
@@ -207,7 +214,7 @@ function policyDecision({ layer: { decisions } }: Site, conflict: DerivedConflic
 test('[M128] a record does not lose to one whose overlap with it a person has accepted', () => {
   const [history, site] = violating(overlap, ranges({ a: [0, 5], b: [4, 9], c: [8, 12] }))
   site.resolve(site.open().find(({ keys }) => keys.includes('a'))?.id ?? '', { kind: 'keep-both' })
-  site.declare([overlap], 2, policy('keep-first'))
+  site.declare([overlap], 2, policy('keep-first', overlap))
   history.heal()
   expect(losersAt(site)).toEqual(['c'])
 })
@@ -234,7 +241,7 @@ test.each(['keep-first', 'keep-last'] as const)(
   (resolution) => {
     for (let seed = 1; seed <= 8; seed++) {
       const all = randomRanges(seed)
-      const [, site] = violating(overlap, ranges(Object.fromEntries(all)), policy(resolution))
+      const [, site] = violating(overlap, ranges(Object.fromEntries(all)), policy(resolution, overlap))
       const expected = expectedLosers(resolution === 'keep-first' ? all : all.toReversed())
       expect([site.open(), losersAt(site).sort()], `seed ${seed}`).toEqual([[], expected])
     }
@@ -261,3 +268,118 @@ test.each(['keep-first', 'keep-last'] as const)(
     }
   },
 )
+
+/** The link fails again while the policy waits, and the first guest changes her stay on her side. */
+function crossed(rule: RuleDeclaration, change: Fields): [History, Site, Site] {
+  const policies = [{ name: 'age', resolution: 'keep-first', rules: [rule.rule], afterMs: 60_000 }] as const
+  const [history, left, right] = begin({ rule, options: { policies } })
+  set('a', { from: 1, to: 9, site: 'north', hours: 30 })(left)
+  set('b', { from: 3, to: 9, site: 'north', hours: 30 })(right)
+  history.exchange()
+  set('a', change)(left)
+  for (const site of [left, right]) {
+    const conflict = site.layer.index.open(site.only().id)!
+    site.layer.decisions.resolve(conflict.id, policyDecision(site, conflict), ++history.nowMs)
+  }
+  return [history, left, right]
+}
+
+test.each([
+  ['an overlap', overlap, { from: 2 }],
+  ['an overlap whose first stay now starts last', overlap, { from: 4 }],
+  ['a sum', bound, { hours: 20 }],
+] as const)(
+  '[M142] picks that make both records of %s lose are one conflict, until it is decided',
+  (_, rule, change) => {
+    for (const [, synchronize] of syncMethods) {
+      const [history, left, right] = crossed(rule, change)
+      synchronize(history)
+      expect(losersAt(left)).toEqual(['a', 'b'])
+      const open = history.agreed().filter(({ state }) => state === 'open')
+      expect(open).toMatchObject([{ kind: 'decisions', keys: ['a', 'b'], contradictory: true }])
+      expect(right.resolve(right.only().id, { kind: 'write', entries: { b: { status: 'booked' } } })).toBe('closed')
+      history.heal()
+      expect([left.open(), losersAt(left)]).toEqual([[], ['a']])
+    }
+  },
+)
+
+test.each([
+  ['an overlap', overlap, { from: 4 }],
+  ['a sum', bound, { hours: 20 }],
+] as const)(
+  '[M142] crossed picks of %s end when a loser is back, and keep no policy from the next violation',
+  (_, rule, change) => {
+    for (const isBack of [true, false]) {
+      const [history, left, right] = crossed(rule, change)
+      history.exchange()
+      const stay = { from: 5, to: 9, site: 'north', hours: 30, status: 'booked' }
+      expect(left.write(isBack ? 'b' : 'c', record, 'set', { fields: stay })).toBe(true)
+      expect(left.open()).toHaveLength(isBack ? 0 : 1)
+      set('d', stay)(right)
+      history.pass(70)
+      expect(losersAt(left)).toEqual(isBack ? ['a', 'd'] : ['a', 'b', 'd'])
+    }
+  },
+)
+
+test('[M142] crossed picks that a person has accepted stay closed', () => {
+  const [history, left] = crossed(overlap, { from: 4 })
+  history.heal()
+  expect(left.resolve(left.only().id, { kind: 'keep-both' })).toBe('closed')
+  history.heal()
+  expect(history.agreed().filter(({ state }) => state === 'open')).toEqual([])
+})
+
+test('[M142] crossed picks stay listed beyond the retention of closed conflicts', () => {
+  const [history] = crossed(overlap, { from: 4 })
+  history.heal()
+  history.nowMs += 2 * limits.conflictRetentionMs
+  history.pass(2)
+  for (const site of history.sites) site.restart()
+  history.heal()
+  expect(history.agreed().filter(({ state }) => state === 'open')).toHaveLength(1)
+})
+
+test('[M142] picks do not cross if they make the same record lose, or one follows the other', () => {
+  const [same, site] = crossed({ ...overlap }, { note: 'late arrival' })
+  same.heal()
+  expect([site.open(), losersAt(site)]).toEqual([[], ['b']])
+
+  const [history, left, right] = violating(overlap, ranges({ a: [1, 9], b: [3, 9] }))
+  left.pick('a')
+  set('a', { status: 'waitlisted' })(left)
+  history.heal()
+  left.write('a', record, 'set', { fields: { from: 4, status: 'booked' } }, 'a')
+  right.write('b', record, 'set', { fields: { status: 'booked' } }, 'b')
+  history.heal()
+  right.pick('b')
+  history.heal()
+  expect([left.open(), losersAt(left)]).toEqual([[], ['a']])
+})
+
+test('[M143] a policy that discards values must name its rules, and is told which there are', () => {
+  for (const resolution of ['keep-first', 'keep-last'] as const)
+    expect(() => defineSpace({ rules: [overlap], policies: [{ name: 'age', resolution }] })).toThrow(
+      /policy age discards values, so it must list in "rules" which of these it decides: overlap, field, /,
+    )
+})
+
+test('[M143] one that an earlier release has stored without them stays in force', () => {
+  const [history, left, right] = begin({
+    rule: overlap,
+    stored: { policies: [{ name: 'age', resolution: 'keep-first' }] },
+  })
+  for (const site of [left, right]) set(`k${site.number}`, { from: 1, to: 5 })(site)
+  history.heal()
+  expect(losersAt(right)).toEqual(['k1'])
+})
+
+test('[M143] a policy for overlaps does not pick between the dates of a range that a merge has reversed', () => {
+  const options = policy('keep-first', overlap)
+  const [history, left, right] = begin({ rule: overlap, options, before: set('a', { from: 1, to: 9 }) })
+  set('a', { from: 2, to: 3 })(left)
+  set('a', { from: 5 })(right)
+  history.pass(30)
+  expect(left.only()).toMatchObject({ rule: 'overlap', decisions: [] })
+})

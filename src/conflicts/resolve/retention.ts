@@ -18,6 +18,7 @@ import { phaseOf } from '../../tasks/task-state.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import type { ConflictIndex } from '../detect/conflict-index.ts'
 import { ConflictRecord } from '../record/conflict-record.ts'
+import { crossedPicks, twinsOfPicks } from '../record/crossed-picks.ts'
 import { hasUndecidedValues } from '../record/deleted-space-writes.ts'
 import { recordKey } from '../system-keys.ts'
 import type { Decisions } from './decisions.ts'
@@ -83,7 +84,10 @@ export class ConflictRetention {
     this.#decisions.resolve(conflict.id, { ...decision, choice: { kind: 'dismiss' }, automatic: true }, wallMs)
   }
 
-  /** A record stays while it accepts something that the state still shows, or while its action has not finished. */
+  /**
+   * A record stays while it accepts something that the state still shows, while its action has not finished, and while
+   * another conflict lists its pick.
+   */
   #isNeeded(stored: ConflictRecord): boolean {
     const { id, subject } = stored
     const isUnfinished = (task: ExternalTask): boolean => {
@@ -91,6 +95,7 @@ export class ConflictRetention {
       return state !== undefined && !['done', 'cancelled'].includes(phaseOf(state).kind)
     }
     if (actionTasks(stored).some(isUnfinished) || hasUndecidedValues(this.#space.entry(rescuedPrefix + id))) return true
+    if (crossedPicks(this.#space, stored, twinsOfPicks(stored)).length > 0) return true
     return subject !== undefined && this.#index.needsRecord(subject, id)
   }
 
