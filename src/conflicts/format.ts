@@ -123,6 +123,24 @@ export function provenanceText({ agent, original }: DisputedValue): string | und
   return `written later by ${agent}${collided}`
 }
 
+/**
+ * Names the other sides that the agent of one side had seen when writing. Usually there is none. Only the last write of
+ * a side counts, because its earlier ones, such as the room of a stay that was moved later, broke no rule.
+ */
+export function seenText(
+  side: ConflictSide,
+  sides: readonly ConflictSide[],
+  history: readonly { readonly dot: DisputedValue['dot']; readonly seenBy: readonly string[] }[],
+): string | undefined {
+  const isSeen = ({ values, won }: ConflictSide): boolean => {
+    const last = values.at(-1)
+    const { origin, seq } = (last?.original ?? last ?? won)?.dot ?? {}
+    return history.some(({ dot, seenBy }) => dot.origin === origin && dot.seq === seq && seenBy.includes(side.name))
+  }
+  const numbers = sides.flatMap((other, index) => (other !== side && isSeen(other) ? [index + 1] : []))
+  return numbers.length === 0 ? undefined : `side ${numbers.join(', ')}`
+}
+
 /** Names the other entries that the transactions of a side wrote, if there are any. No pick undoes those writes. */
 export function otherEntriesText({ won }: ConflictSide): string | undefined {
   const names = [...(won?.keys ?? []), ...(won?.isTruncated === true ? ['further entries'] : [])]

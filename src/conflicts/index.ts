@@ -23,6 +23,7 @@ export {
   otherEntriesText,
   previewText,
   provenanceText,
+  seenText,
   resetWarning,
   signedText,
   totalsText,

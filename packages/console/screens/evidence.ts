@@ -10,6 +10,7 @@ import {
   locationName,
   otherEntriesText,
   provenanceText,
+  seenText,
   totalsText,
   truncationText,
 } from '@skein/core/conflicts'
@@ -151,7 +152,7 @@ function Sides({
   }
   const reasonOf = (side: ConflictSide): string | undefined =>
     items.findLast(({ dot, reason }) => reason !== undefined && hasWritten(side, dot))?.reason
-  const seen = (side: ConflictSide): string | undefined => seenText(side, conflict, items)
+  const seen = (side: ConflictSide): string | undefined => seenText(side, sides, items)
   const row = (name: string, cell: (side: ConflictSide) => unknown, isDiffering = false): VNode =>
     html`<tr class=${isDiffering ? 'differs' : ''}>
       <th scope="row">${name}</th>
@@ -204,14 +205,6 @@ function fieldOfSide({ current }: Conflict, side: ConflictSide, name: string): V
   const { value } = current.find(({ key }) => key === side.key) ?? {}
   const [, field] = Object.entries(value ?? {}).find(([other]) => other === name) ?? []
   return field === undefined ? undefined : html`<code>${valueText(field).slice(0, maxFieldLength)}</code>`
-}
-
-/** Names the other sides that the agent of one side had seen when writing. Usually there is none. */
-function seenText(side: ConflictSide, { sides }: Conflict, items: readonly ConflictHistoryItem[]): string | undefined {
-  const isSeen = (other: ConflictSide): boolean =>
-    other !== side && items.some(({ dot, seenBy }) => seenBy.includes(side.name) && hasWritten(other, dot))
-  const numbers = sides.flatMap((other, index) => (isSeen(other) ? index + 1 : []))
-  return numbers.length === 0 ? undefined : `side ${numbers.join(', ')}`
 }
 
 function EscalationEvidence({ conflict }: { readonly conflict: Conflict }): VNode {

@@ -1,6 +1,7 @@
-/** What a conflict shows of the earlier conflicts on its entry, which had the same id. */
+/** What a conflict shows: its rule, and the earlier conflicts on its entry, which had the same id. */
 import { expect, test } from 'vitest'
 import { begin, remove, set } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import { seenText } from '../format.ts'
 import type { Conflict } from './evidence.ts'
 
 const decidedValues = ({ decisions }: Conflict): unknown[] =>
@@ -53,4 +54,42 @@ test('an earlier decision shows no value of an entry that the conflict no longer
   history.heal()
   expect(left.only().keys).toEqual(['mail'])
   expect(decidedValues(left.only())).toEqual([['early']])
+})
+
+test('[M145] the summary of a violation names its rule and the records that it selects', () => {
+  const rule = {
+    rule: 'unique',
+    name: 'one best run',
+    field: 'project',
+    where: { isBest: true, epochs: { gte: 10 } },
+  } as const
+  const [history, left, right] = begin({ rule })
+  for (const site of [left, right]) set(`run/${site.number}`, { project: 'p', isBest: true, epochs: 12 })(site)
+  history.heal()
+  expect(left.only().summary).toBe(
+    'Rule one best run, where epochs is at least 10 and isBest is true: project must be unique, but run/0 and run/1 both have "p".',
+  )
+})
+
+test('a side has not seen another of which it knew only an earlier write', () => {
+  const [history, left, right] = begin({ rule: { rule: 'overlap', by: ['room'], start: 'from', end: 'to' } })
+  set('a', { room: 1, from: 0, to: 2 })(left)
+  set('b', { room: 1, from: 8, to: 9 })(right)
+  history.heal()
+  set('a', { to: 6 })(left)
+  set('b', { from: 4 })(right)
+  history.heal()
+  const { sides } = left.only()
+  const seenBy = sides.map(({ name }) => name)
+  const textsAfter = (at: number): unknown[] => {
+    const items = sides.flatMap(({ values }) =>
+      values
+        .slice(at)
+        .slice(0, 1)
+        .map(({ dot }) => ({ dot, seenBy })),
+    )
+    return sides.map((side) => seenText(side, sides, items))
+  }
+  expect(textsAfter(0)).toEqual([undefined, undefined])
+  expect(textsAfter(-1)).toEqual(['side 2', 'side 1'])
 })

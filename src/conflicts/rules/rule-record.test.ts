@@ -114,7 +114,9 @@ test('[M124] unique exempts a record that lacks one of its fields, or that where
   set('c', { team: 1, slug: 'x' })(left)
   set('d', { team: 1, slug: 'x' })(right)
   history.heal()
-  expect(left.only().summary).toBe('team and slug must be unique together, but c and d both have team 1 and slug "x".')
+  expect(left.only().summary).toBe(
+    'Rule unique, where gone is null: team and slug must be unique together, but c and d both have team 1 and slug "x".',
+  )
   set('c', { gone: true })(left)
   expect(left.open()).toEqual([])
 })

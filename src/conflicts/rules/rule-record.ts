@@ -195,6 +195,26 @@ export function subjectValues(values: readonly Value[]): readonly Value[] {
   return values.map((value) => (isLong(value) ? digestOf(value) : sorted(nestable(value))))
 }
 
+const operatorTexts = {
+  eq: 'is',
+  ne: 'is not',
+  gt: 'is above',
+  gte: 'is at least',
+  lt: 'is below',
+  lte: 'is at most',
+  contains: 'contains',
+}
+
+/** Describes a filter, as in `status is not "waitlisted" and nights is above 2`. */
+export function whereText(where: Where): string {
+  const texts = conditionsOf(where).map(({ field, operator, operand }) => {
+    if (operator === 'exists') return `${field} ${operand ? 'exists' : 'is missing'}`
+    if (operator !== 'in') return `${field} ${operatorTexts[operator]} ${valueExcerpt(operand)}`
+    return `${field} is ${operand.flatMap((each) => (each === undefined ? none : valueExcerpt(each))).join(' or ')}`
+  })
+  return listText(texts, texts.length)
+}
+
 /** Describes a group, as in `site "north" and day 3`. */
 export function groupText(fields: readonly string[], values: readonly Value[]): string {
   return listText(
