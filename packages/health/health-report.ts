@@ -526,6 +526,8 @@ function conflictProblems(waiting: readonly Conflict[], isExplained: IsExplained
   const remedy = 'Compare the effects at the provider, undo any duplicate, and record a decision.'
   const page = duplicates.length === 1 && first ? ['conflict', first.id] : ['conflicts']
   const count = `${countText(others.length, 'decision')} ${others.length === 1 ? 'is' : 'are'} pending`
+  const isBlocking = others.some(({ hold, task }) => hold || task !== undefined)
+  const impact = isBlocking ? 'The affected work is blocked.' : 'Nothing is blocked, but reads may show wrong data.'
   return [
     ...(first === undefined
       ? []
@@ -537,14 +539,7 @@ function conflictProblems(waiting: readonly Conflict[], isExplained: IsExplained
         ]),
     ...(others.length === 0
       ? []
-      : [
-          createProblem(
-            'decision',
-            [count, 'The affected work is blocked.', 'Review the open conflicts.'],
-            ['conflicts'],
-            endsAt(others),
-          ),
-        ]),
+      : [createProblem('decision', [count, impact, 'Review the open conflicts.'], ['conflicts'], endsAt(others))]),
   ]
 }
 

@@ -1,4 +1,5 @@
 /** The command that reports current problems and the events of the last few hours. */
+import { durationText } from '@skein/core/base'
 import { notificationAdvice, waitingText } from '@skein/core/conflicts'
 import { eventsOf, sentenceText } from '@skein/health/event-summary'
 import type { Health } from '@skein/health'
@@ -45,6 +46,10 @@ function formatConflicts({ conflictsBySeverity, waitingConflicts, hasConflictTar
   return counts.length === 0 ? [] : ['', `Open conflicts: ${counts.join(', ')}. ${advice}`, ...waiting]
 }
 
+function dueText(inMs: number): string {
+  return inMs < 0 ? ` Overdue for ${durationText(-inMs)}.` : ` Due in ${durationText(inMs)}.`
+}
+
 /** Formats a one-sentence summary, followed by each problem with its cause and remedy. */
 function formatProblems({ summary, detail, problems }: Health): readonly string[] {
   const lines = problems.flatMap((problem) => {
@@ -54,7 +59,7 @@ function formatProblems({ summary, detail, problems }: Health): readonly string[
         ? ''
         : problem.selfHealing
           ? ` Recovers automatically at ${clock(problem.endsAt)}.`
-          : ` Due at ${clock(problem.endsAt)}.`
+          : dueText(problem.endsAt - Date.now())
     return ['', `${problem.summary}${since}.`, `  ${problem.detail}`, `  ${problem.remedy}${ends}`]
   })
   return [`${summary}.${detail === '' ? '' : ` ${detail}`}`, ...lines]
