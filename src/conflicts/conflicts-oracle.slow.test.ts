@@ -8,6 +8,7 @@ import {
   unset,
   type Site,
 } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { runHotelHistory } from '../../test/support/conflicts/changing-hotel.test-kit.ts'
 import { firstConstraintVersion } from '../../test/support/conflicts/constraint-sets.test-kit.ts'
 import { hotFieldEvents } from '../../test/support/conflicts/disputing-agents.test-kit.ts'
 import { Draws, runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
@@ -77,6 +78,20 @@ test('[M132] the properties hold under constraints, and every node lists exactly
   expect(expected.filter((event) => !counts.has(event))).toEqual([])
 })
 
+test('[M140] [M142] [M144] the properties hold while users move, return, restore and change rules, over slow links', () => {
+  const counts = new Map<string, number>()
+  for (const seed of seeds(24, 300)) runHotelHistory(new Draws(seed), counts)
+  if (!coversRareEvents) return
+  const expected = [
+    'a conflict appears on a site that lags',
+    'a conflict appears on half an index',
+    'a restored site has old conflicts',
+    ...['one conflict', 'two conflicts'].map((place) => `two picks cross, in ${place}`),
+    ...['unique', 'overlap', 'bound'].map((kind) => `a violation of ${kind} recurs after its acceptance`),
+  ]
+  expect(expected.filter((event) => !counts.has(event))).toEqual([])
+})
+
 test('[M1] the conflict of a hot field stays bounded, and reaches a target, a policy and a resolver in time', () => {
   const counts = new Map<string, number>()
   // The first seed goes on to the bound, which takes seconds. The simulator's test always runs it.
@@ -92,7 +107,7 @@ test.each([
   const history = new History(3)
   const [first, second, third] = history.sites as [Site, Site, Site]
   first.declare([{ rule, name: 'reserved', needsPerson: true }], 1, {
-    policies: [{ name: 'first', resolution: 'keep-first' }],
+    policies: [{ name: 'first', resolution: 'keep-first', rules: ['field'] }],
   })
   set('plan', { step: 1 })(first)
   set('k', { a: 0 })(first)

@@ -101,7 +101,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 8: each change of a conflict restarts the wait before it is acted on',
     file: 'src/conflicts/resolve/conflict-jobs.ts',
-    find: 'subject.postponedSinceMs + maxPostponeMs',
+    find: 'burst.firstMs + maxPostponeMs',
     replace: 'Infinity',
     tests: oracle,
   },

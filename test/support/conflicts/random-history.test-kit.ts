@@ -2,7 +2,7 @@
 import { ConflictOracle } from './conflict-properties.test-model.ts'
 import { History, type Site } from './conflicts.test-kit.ts'
 import { DisputingAgents, hotField, hotRuleSetOf, ruleSetOf } from './disputing-agents.test-kit.ts'
-import { hasExpired, readEntries, type Observed } from './observed-values.test-model.ts'
+import { hasExpired, readEntries, type Observed, type Reporter } from './observed-values.test-model.ts'
 import { cellKey } from '../../../src/crdt/change-set.ts'
 import { covers } from '../../../src/crdt/version-vector.ts'
 import { prng, type Prng } from '../../../src/base/prng.ts'
@@ -54,8 +54,9 @@ export class Draws implements Pick<Prng, 'below' | 'chance' | 'pick'> {
 }
 
 /** Connects the sites of a history to the oracle. Throws with the transcript at the first violation. */
-class WatchedHistory {
+export class WatchedHistory {
   readonly oracle: ConflictOracle
+  readonly reporter: Reporter
   readonly transcript: string[]
   readonly #history: History
   readonly #violations: string[] = []
@@ -65,10 +66,8 @@ class WatchedHistory {
   constructor(history: History, seed: number, count: (event: string) => void) {
     this.#history = history
     this.transcript = [`seed ${seed}`]
-    this.oracle = new ConflictOracle({
-      violate: (property, message) => this.#violations.push(`[${property}] ${message}`),
-      count,
-    })
+    this.reporter = { violate: (property, message) => this.#violations.push(`[${property}] ${message}`), count }
+    this.oracle = new ConflictOracle(this.reporter)
     for (const site of history.sites) {
       this.watch(site)
       const step = site.step.bind(site)
@@ -85,9 +84,10 @@ class WatchedHistory {
     return this.#observed.get(site) as Observed
   }
 
-  watch(site: Site): void {
+  /** `hasLostWrites` says that the site does not continue its last run, because it was restored. */
+  watch(site: Site, hasLostWrites: boolean = false): void {
     const { replica, layer } = site
-    const earlier = this.#observed.get(site)
+    const earlier = hasLostWrites ? undefined : this.#observed.get(site)
     const keys = (): Set<string> => new Set([...site.keys(), ...layer.space.entries.unstored('')])
     this.#observed.set(site, { name: `site ${site.number}`, replica, layer, keys, nowMs: () => this.#history.nowMs })
     this.oracle.watch(this.node(site), earlier)
@@ -110,7 +110,7 @@ class WatchedHistory {
   }
 }
 
-function counterOf(counts: Map<string, number>): (event: string) => void {
+export function counterOf(counts: Map<string, number>): (event: string) => void {
   return (event) => void counts.set(event, (counts.get(event) ?? 0) + 1)
 }
 
