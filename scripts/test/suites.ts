@@ -59,8 +59,9 @@ export const suites: Readonly<Record<string, Suite>> = {
       ['ws', 'libp2p', 'ws --aged'].map((rest) => `--only campaign --transport ${rest} --minutes 1 --seed ${seed}`),
   },
   bookings: {
-    purpose: 'agents book rooms through a partition: a policy repairs every overlap, or a webhook learns of each',
-    minutes: 2,
+    purpose:
+      'agents book rooms through a partition: a policy repairs overlaps, a webhook learns of them, or one node rejects them',
+    minutes: 3,
     file: 'test/e2e/bookings/run.ts',
     explore: (seed) => [`--seed ${seed}`],
   },
