@@ -1,4 +1,4 @@
-/** What the `overlap` rule adds to a write, and how soon many overlaps are listed. */
+/** What rules add to a write, and how soon many overlaps are listed. */
 import { join } from 'node:path'
 import { assert } from '../../src/base/assert.ts'
 import { defineSpace, openNode, type RuleDeclaration, type SkeinNode } from '../../src/index.ts'
@@ -9,6 +9,17 @@ import { compare, timed, type Timing } from './compare-timings.ts'
 
 const overlap: RuleDeclaration = { rule: 'overlap', by: ['room'], start: 'start', end: 'end' }
 const unique: RuleDeclaration = { rule: 'unique', fields: ['room', 'start'] }
+
+/** The constraints of 100 other tables, as an application that comes from SQL declares them. */
+const forOtherPrefixes = Array.from({ length: 100 }, (_, table): RuleDeclaration[] => {
+  const prefix = `${['accounts', 'posts', 'stays', 'topics'][table % 4]}_${table}/`
+  return [
+    { rule: 'unique', name: `unique ${table}`, prefix, field: 'slug' },
+    { rule: 'reference', name: `reference ${table}`, prefix, field: 'owner', to: 'users/' },
+    { rule: 'check', name: `check ${table}`, prefix, require: { count: { gte: 0 } } },
+    { rule: 'transition', name: `transition ${table}`, prefix, field: 'status', steps: { open: ['closed'] } },
+  ]
+}).flat()
 
 const hourMs = 3_600_000
 const smallSize = 1_000
@@ -25,9 +36,9 @@ interface Calendar extends AsyncDisposable {
   readonly measure: () => Promise<Timing>
 }
 
-async function openCalendar(dir: string, rule: RuleDeclaration, size: number): Promise<Calendar> {
+async function openCalendar(dir: string, rules: readonly RuleDeclaration[], size: number): Promise<Calendar> {
   const node = await openNode({ dir, durability: 'os' })
-  const space = node.space('hotel', defineSpace({ rules: [rule] }))
+  const space = node.space('hotel', defineSpace({ rules }))
   let next = 0
   const book = async (count: number): Promise<void> => {
     for (const end = next + count; next < end; next++) space.record(`stay/${next}`).set(booking(next))
@@ -45,7 +56,7 @@ async function openCalendar(dir: string, rule: RuleDeclaration, size: number): P
   }
 }
 
-type Contender = readonly [name: string, rule: RuleDeclaration, size: number]
+type Contender = readonly [name: string, rules: readonly RuleDeclaration[], size: number]
 
 function compareWrites({ quick }: Plan, atMost: number, first: Contender, second: Contender): Promise<Outcome> {
   return inFolder(async (dir) => {
@@ -100,12 +111,12 @@ async function listOverlaps(dir: string): Promise<Outcome> {
 
 export const rules: Suite = {
   name: 'rules',
-  description: 'what the overlap rule adds to a write, and how soon many overlaps are listed',
+  description: 'what rules add to a write, and how soon many overlaps are listed',
   scenarios: [
     {
       name: 'overlap beside unique',
       measures: 'A write under `overlap`, compared with one under `unique`, each among 1,000 records.',
-      run: (plan) => compareWrites(plan, 3, ['overlap', overlap, smallSize], ['unique', unique, smallSize]),
+      run: (plan) => compareWrites(plan, 3, ['overlap', [overlap], smallSize], ['unique', [unique], smallSize]),
     },
     {
       name: 'a long calendar',
@@ -113,8 +124,24 @@ export const rules: Suite = {
       run: (plan) => {
         const size = plan.quick ? 10_000 : 100_000
         const name = `among ${size.toLocaleString('en')}`
-        return compareWrites(plan, 2, [name, overlap, size], ['among 1,000', overlap, smallSize])
+        return compareWrites(plan, 2, [name, [overlap], size], ['among 1,000', [overlap], smallSize])
       },
+    },
+    {
+      name: 'rules for other prefixes',
+      measures: 'A write in a space with 400 rules for other prefixes, compared with one in a space without rules.',
+      run: (plan) => compareWrites(plan, 1.25, ['400 rules', forOtherPrefixes, smallSize], ['no rules', [], smallSize]),
+    },
+    {
+      name: 'its rule among others',
+      measures: 'A write under `unique` in a space with 400 rules for other prefixes, compared with one without them.',
+      run: (plan) =>
+        compareWrites(
+          plan,
+          1.25,
+          ['401 rules', [unique, ...forOtherPrefixes], smallSize],
+          ['1 rule', [unique], smallSize],
+        ),
     },
     {
       name: 'all overlap',

@@ -56,7 +56,7 @@ export class RulePreview {
   }
 
   visit(entry: StoredEntry): void {
-    for (const active of this.#invariants.active) {
+    for (const active of this.#invariants.byKey.on(entry.key)) {
       const { definition, rule } = active
       if (!watches(rule, entry.key)) continue
       const cells = entry.siblings().map(({ name }) => name)

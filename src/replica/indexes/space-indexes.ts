@@ -13,6 +13,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import type { RowRange, RowSink } from '../../base/row-interfaces.ts'
+import { PrefixMap } from '../../base/collections/prefix-map.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import type { Damage } from '../entries/damage.ts'
 import type { StoredEntry } from '../entries/entry.ts'
@@ -104,6 +105,8 @@ export class SpaceIndexes {
   #observed: readonly AnyDefinition[] = none
   #indexes: readonly AnyIndex[] = none
   #sorted: readonly SortedIndex[] = none
+  #secondary = new PrefixMap<SecondaryIndex>(none, () => none)
+  #bySignature: ReadonlyMap<string, AnyIndex> = new Map()
   #observer: IndexObserver | undefined
   /** For each index with a scan in progress, the last key that the scan has visited, and the number of keys. */
   readonly #scans = new Map<AnyIndex, { cursor: string; visited: number }>()
@@ -127,15 +130,13 @@ export class SpaceIndexes {
 
   /** Returns the signatures of the indexes whose aggregates may depend on the entry with this key. */
   aggregating(key: string): readonly string[] {
-    return this.#indexes.flatMap((index) =>
-      index instanceof SecondaryIndex && index.definition.isAggregated?.(key) === true
-        ? index.definition.signature
-        : none,
-    )
+    return this.#secondary
+      .on(key)
+      .flatMap(({ definition }) => (definition.isAggregated?.(key) === true ? definition.signature : none))
   }
 
   find(signature: string): AnyIndex | undefined {
-    return this.#indexes.find(({ definition }) => definition.signature === signature)
+    return this.#bySignature.get(signature)
   }
 
   /** Reports whether the space has this index, which has no revision, or, before the first `refresh`, had it when the node last ran. */
@@ -181,6 +182,9 @@ export class SpaceIndexes {
   #use(indexes: readonly AnyIndex[]): void {
     this.#indexes = indexes
     this.#sorted = indexes.filter((index) => index instanceof SortedIndex)
+    const secondary = indexes.filter((index) => index instanceof SecondaryIndex)
+    this.#secondary = new PrefixMap(secondary, ({ definition }) => [definition.prefix])
+    this.#bySignature = new Map(indexes.map((index) => [index.definition.signature, index]))
   }
 
   #readCatalog(): Catalog | undefined {
@@ -197,16 +201,19 @@ export class SpaceIndexes {
     this.#hasCatalog = true
     this.#nextNumber = nextNumber
     this.#dropped = [...dropped]
+    const byName = new Map(definitions.map((definition) => [catalogNameOf(definition), definition]))
+    const indexes = [...this.#indexes]
     for (const [name, number, isBuilt, cursor, visited] of items) {
-      const definition = definitions.find((candidate) => catalogNameOf(candidate) === name)
+      const definition = byName.get(name)
       if (definition === undefined || !isCurrent) {
         this.#dropped.push(number)
         continue
       }
       const index = this.#open(number, definition, isBuilt)
       if (cursor !== null) this.#scans.set(index, { cursor, visited })
-      this.#use([...this.#indexes, index])
+      indexes.push(index)
     }
+    this.#use(indexes)
   }
 
   #open(number: number, definition: AnyDefinition, isBuilt: boolean): AnyIndex {
@@ -265,9 +272,7 @@ export class SpaceIndexes {
 
   /** Whether an index may divide this entry into parts. Otherwise `cellChanging` accepts `anyCell`. */
   needsCellNames(key: string): boolean {
-    const hasParts = (index: AnyIndex): boolean =>
-      index instanceof SecondaryIndex && index.definition.isWhole !== true && key.startsWith(index.definition.prefix)
-    return !isSystemKey(key) && this.#indexes.some(hasParts)
+    return !isSystemKey(key) && this.#secondary.on(key).some(({ definition }) => definition.isWhole !== true)
   }
 
   /** Like `cellChanging`, for all cells of a page. */
@@ -282,7 +287,7 @@ export class SpaceIndexes {
       for (const [entry, { existed, cells, sortKeys }] of this.#changed) {
         this.#sorted.forEach((index, at) => index.update(entry, sortKeys[at] ?? none))
         if (cells === undefined) continue
-        for (const index of this.#indexes) if (index instanceof SecondaryIndex) this.#index(index, entry, cells, false)
+        for (const index of this.#secondary.on(entry.key)) this.#index(index, entry, cells, false)
         if (existed && !entry.exists) this.#observer?.entryRemoved(entry.key)
       }
     })
