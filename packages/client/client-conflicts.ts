@@ -1,6 +1,7 @@
 /** The conflicts API of a remote node. It mirrors that of an embedded node. */
 import { SkeinError, type Value } from '@skein/core/base'
 import { checkOptions, checkSince, decodeValue, rejectUndefinedFields } from '@skein/core/primitives'
+import { checkDefinition } from '@skein/core/handles'
 import type { ActionStatus, StatsOptions } from '@skein/core/conflicts/node'
 import type { CallInput, CallName, ResponseOf } from '@skein/core/plugin'
 import type {
@@ -22,8 +23,9 @@ import type {
   RaiseOptions,
   ResolveAllOptions,
   ResolveOptions,
-  RuleImpact,
+  DefinitionPreview,
   RuleSet,
+  SpaceDefinition,
   SnoozeOptions,
   WithdrawOptions,
 } from '@skein/core'
@@ -154,17 +156,15 @@ export class ClientConflicts {
   }
 
   /**
-   * Counts, for each rule of a definition from `defineSpace`, how many existing entries it would flag or hold. Nothing is
-   * declared. Requires the `admin` permission on the space.
+   * Shows what the rules and schemas of a definition from `defineSpace` would change, whatever its version, and what would
+   * then become of the existing entries and conflicts. Nothing is declared. Requires the `admin` permission on the space.
    */
-  async preview(
-    space: string,
-    { rules }: { readonly rules?: RuleSet },
-    options: CallOptions = {},
-  ): Promise<readonly RuleImpact[]> {
+  async preview(space: string, definition: Declared, options: CallOptions = {}): Promise<DefinitionPreview> {
     const { signal } = checkOptions(options, ['signal'])
-    const declaration = rules === undefined ? { rules: [] } : declarationOf(rules)
-    return (await call(this.#session, 'declare', { ...declaration, space, dryRun: true }, signal)).impact
+    checkDefinition(definition)
+    const request = { ...declarationOf(definition), space, dryRun: true }
+    const { changes, impact, ended = 0, decided = [] } = await call(this.#session, 'declare', request, signal)
+    return { changes, impact, ended, decided }
   }
 
   /**
@@ -245,18 +245,24 @@ export class ClientConflicts {
   }
 }
 
-/** Converts a rule set to the arguments of the `declare` operation. */
-export function declarationOf({ bytes, declarations, lastWriteWins }: RuleSet): Readonly<Record<string, Value>> {
-  const { escalation, lastWriteWinsEntries, ...options } = decodeValue(bytes) as {
-    readonly lastWriteWinsEntries?: Value
-    readonly escalation?: Readonly<Record<string, Value>>
-  }
+type Declared = Pick<SpaceDefinition, 'rules' | 'jsonSchemas'>
+
+/** Converts rules and schemas to the arguments of the `declare` operation. */
+export function declarationOf({ rules, jsonSchemas }: Declared): Readonly<Record<string, Value>> {
+  const all = jsonSchemas?.all ?? []
+  const version = rules?.version ?? all[0]?.version
   return {
-    ...options,
-    ...(lastWriteWinsEntries !== undefined && { lastWriteWins: lastWriteWins as unknown as Value }),
-    ...escalation,
-    rules: declarations,
+    ...(rules && partsOf(rules)),
+    ...(jsonSchemas && { schemas: Object.fromEntries(all.map(({ prefix, types }) => [prefix, types])) }),
+    ...(version !== undefined && { version }),
   }
+}
+
+/** Returns the parts that were declared. One that was left out must not be sent as an empty list, which removes it. */
+function partsOf({ bytes, declarations, lastWriteWins, kept }: RuleSet): Readonly<Record<string, Value>> {
+  const { disable = [], escalation } = decodeValue(bytes) as { readonly disable?: Value; readonly escalation?: object }
+  const parts = { rules: declarations, disable, lastWriteWins: lastWriteWins as unknown as Value, ...escalation }
+  return Object.fromEntries(Object.entries(parts).filter(([part]) => !(part in kept)))
 }
 
 function checkId(id: unknown): string {

@@ -71,6 +71,8 @@ export interface SessionOptions {
   readonly ownWrites?: OwnWrites
   /** Returns the text of a request for the node that has sent this greeting, if that can differ between nodes. */
   readonly textOf?: (request: Request, hello: ServerHello) => string
+  /** Called before a request fails because its space was deleted. */
+  readonly onSpaceDeleted?: (space: string) => void
   onEvent(event: ClientEvent): void
   /** Returns a number from 0 to 1. */
   random(): number
@@ -167,6 +169,11 @@ export class Session implements WatchHost {
 
   get node(): string | undefined {
     return this.#node
+  }
+
+  /** The greeting of the node that was connected last. */
+  get hello(): ServerHello {
+    return this.#hello
   }
 
   get pending(): number {
@@ -602,6 +609,7 @@ export class Session implements WatchHost {
     // With these errors the node has not looked for an earlier attempt of the write, which it may have applied.
     const isUnserved = error.code === 'not_held' || error.code === 'catching_up'
     if (isUnserved && request.kind === 'write' && request.isRepeated) return fail(request, error)
+    if (error.code === 'space_deleted' && request.space !== undefined) this.#options.onSpaceDeleted?.(request.space)
     const mayFollow = error.code === 'not_held' && request.kind !== 'connection' && request.isForwarded !== true
     if (mayFollow && this.router !== undefined) this.router.forward(this, request, error)
     else request.settle({ kind: 'failed', error })

@@ -83,6 +83,13 @@ const emptyValue: Readonly<Record<TypeName, () => unknown>> = {
 export interface DefinitionState {
   /** Why the node has rejected the definition. The calls of the handles fail with this error. */
   rejection: SkeinError | undefined
+  /** The generation of the space in which a node has last confirmed the definition. */
+  generation: Generation | undefined
+}
+
+export interface Generation {
+  readonly number: number
+  isDeleted: boolean
 }
 
 export class RemoteSpaceAccess implements Access<Remote> {
@@ -119,7 +126,10 @@ export class RemoteSpaceAccess implements Access<Remote> {
 
   /** The session for the next request: that of a holder, if the main node does not hold the space. */
   get session(): Session {
-    if (this.definitionState?.rejection !== undefined) throw this.definitionState.rejection
+    const { space, definitionState: definition } = this
+    if (definition?.rejection !== undefined) throw definition.rejection
+    if (definition?.generation?.isDeleted === true)
+      throw new SkeinError('space_deleted', `space ${space} was deleted: open it again with its definition`, { space })
     return this.mainSession.router?.sessionFor(this.space) ?? this.mainSession
   }
 

@@ -27,6 +27,7 @@ export interface ServerHello {
   readonly at?: unknown
   readonly deadlines?: unknown
   readonly retries?: unknown
+  readonly definitions?: unknown
 }
 
 /** The fields of a server message that a client reads. Their types are not validated. */

@@ -11,6 +11,7 @@ import { entryOf, keyOfText } from './storage-layout.ts'
 import type { MemoryRow } from './read-write-memories.ts'
 import { pathOf } from '../../src/crdt/cell-model-and-merge.ts'
 import { record } from '../../src/crdt/types/record.ts'
+import { defineSpace } from '../../src/index.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
@@ -128,6 +129,29 @@ test('concurrent writes keep all facts, a removal wins over a repeated add, and 
   await add(here.request, 'ada', 'lives in Oslo')
   for (const { request } of it.nodes) await expect.poll(() => texts(request, 'ada')).toEqual(['lives in Oslo'])
 })
+
+test.each(['before', 'after', 'concurrently'])(
+  '[M152] the rule for corrections and a definition that is declared %s both apply',
+  async (when) => {
+    await using it = await openDisconnectedPair()
+    const [here, there] = it.nodes
+    const definition = defineSpace({ rules: [{ rule: 'unique', prefix: 'user/', field: 'mail' }], approvers: ['ada'] })
+    if (when !== 'after') (when === 'before' ? here : there).node.space('memory', definition)
+    const replaces = await add(here.request, 'eve', 'lives in Rome')
+    await add(here.request, 'eve', 'lives in Lima', { replaces })
+    if (when === 'after') here.node.space('memory', definition)
+    await add(there.request, 'eve', 'lives in Cairo', { replaces })
+    await it.connect()
+    for (const { node } of it.nodes) {
+      await expect.poll(() => Array.fromAsync(node.conflicts.list(), ({ rule }) => rule)).toEqual(['corrections'])
+      await expect.poll(() => node.conflicts.rules('memory')).toMatchObject({ version: 1, approvers: ['ada'] })
+    }
+    here.node.space('memory', defineSpace({ version: 2, rules: [] }))
+    const body = { memories: [{ about: 'eve', text: 'lives in Bonn', replaces }] }
+    const third = await here.request('POST', '/v1/memory/memory', { body })
+    expect(third.body).toMatchObject({ code: 'constraint_violation' })
+  },
+)
 
 test('a removal that arrives before its fact still removes it, and adding a fact again never shortens its TTL', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))

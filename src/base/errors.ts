@@ -245,8 +245,9 @@ const replication = {
       "Use a holder, or add one to the client's list of nodes. To hold the space here, add its name to `spaces` and restart the node.",
   },
   space_deleted: {
-    meaning: 'The handle belongs to a space that was deleted.',
-    action: 'Get the space from the node again. This creates a new, empty one.',
+    meaning: 'The handle belongs to a space that was deleted, with its rules and schemas.',
+    action:
+      'Get the space from the node again. This creates a new, empty one. A client declares its definition again by itself, and its writes succeed once that is in force.',
   },
   space_mismatch: {
     meaning: 'Another node independently created, and perhaps deleted, a space of the same name.',

@@ -70,6 +70,11 @@ export class DeclaredSchemas {
     return isReservedKey(key) ? undefined : this.all.find(({ prefix }) => key.startsWith(prefix))
   }
 
+  /** Reports whether some declaration applies to every key under `prefix`. */
+  covers(prefix: string): boolean {
+    return this.#longest(prefix) !== undefined
+  }
+
   /** Returns the declarations that apply to some key under `prefix`. */
   under(prefix: string): readonly PrefixSchema[] {
     const enclosing = this.#longest(prefix)
@@ -83,7 +88,7 @@ export class DeclaredSchemas {
 
   /** Looks up a dotted field in the schemas of the records under `prefix`. */
   lookUp(prefix: string, field: string): FieldLookup {
-    if (this.#longest(prefix) === undefined) return { kind: 'open' }
+    if (!this.covers(prefix)) return { kind: 'open' }
     return lookUpInAny(
       this.under(prefix).map(({ compiled }) => compiled.get(record.name)),
       field.split('.'),
@@ -137,12 +142,12 @@ export class DeclaredSchemas {
     return { changes, superseded }
   }
 
-  /** Like `compare`, but throws if the space would exceed its limits. */
-  plan(declared: DeclaredSchemas): SchemaPlan {
-    const { changes, superseded } = this.compare(declared.all)
-    if (changes.length > 0)
-      compileAll([...changes, ...this.all.filter(({ prefix }) => !changes.some((next) => next.prefix === prefix))])
-    return { changes, superseded }
+  /** Like `compare`, and returns the resulting schemas too. Throws if the space would exceed its limits. */
+  plan(declared: DeclaredSchemas): SchemaPlan & { readonly schemas: DeclaredSchemas } {
+    const plan = this.compare(declared.all)
+    if (plan.changes.length === 0) return { ...plan, schemas: this }
+    const others = this.all.filter(({ prefix }) => !plan.changes.some((next) => next.prefix === prefix))
+    return { ...plan, schemas: new DeclaredSchemas(compileAll([...plan.changes, ...others])) }
   }
 }
 

@@ -7,6 +7,7 @@ import { limits } from '../base/limits.ts'
 import { claim } from '../crdt/types/claim.ts'
 import { record } from '../crdt/types/record.ts'
 import { text } from '../crdt/types/text/text.ts'
+import { planDefinition } from './definition.ts'
 import type { RuleImpact } from './detect/rule-preview.ts'
 import {
   declareRules,
@@ -59,7 +60,7 @@ describe('declaring rules', () => {
     history.heal()
     for (const site of history.sites) expect(site.layer.rules.set.declared.map(({ name }) => name)).toEqual(['delete'])
     expect(left.declare([{ rule: 'field' }], 1)).toBe('older')
-    expect(() => left.declare([{ rule: 'claim' }], 2)).toThrow(expect.objectContaining({ code: 'invalid_argument' }))
+    expect(() => left.declare([{ rule: 'claim' }], 2)).toThrow(expect.objectContaining({ code: 'rules_superseded' }))
     left.restart()
     expect(left.layer.rules.set.version).toBe(2)
   })
@@ -232,11 +233,11 @@ describe('changing the rules', () => {
   })
 
   function preview(site: Site, rules: RuleSet): readonly RuleImpact[] {
-    const running = site.layer.preview(rules)
+    const running = site.layer.preview(planDefinition(site.layer.rules, { rules }), 0)
     site.commit()
     for (const key of site.keys()) running.visit(site.space.entry(key))
     const steps = running.finish()
-    for (let step = steps.next(); ; step = steps.next()) if (step.done === true) return step.value
+    for (let step = steps.next(); ; step = steps.next()) if (step.done === true) return step.value.impact
   }
 
   const impacts: readonly (readonly [RuleDeclaration, flagged: number, held: number])[] = [

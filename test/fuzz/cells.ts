@@ -19,7 +19,7 @@ import { record } from '../../src/crdt/types/record.ts'
 import { DerivedConflict } from '../../src/conflicts/record/derived-conflict.ts'
 import { ConflictRecord, recordType } from '../../src/conflicts/record/conflict-record.ts'
 import { hiddenRejections } from '../../src/crdt/field-notes.ts'
-import { listLostRuleSets, readRuleSet, rulesType } from '../../src/conflicts/rule-set.ts'
+import { readStoredRuleSets, readRuleSet, rulesType } from '../../src/conflicts/rule-set.ts'
 import { findDoubleClaim } from '../../src/conflicts/rules/double-claim.ts'
 import { EntryState } from '../../src/conflicts/rules/entry-state.ts'
 import { purgeType } from '../../src/replica/erasure/purge-record.ts'
@@ -109,7 +109,7 @@ function readWins(cells: Cells): unknown {
 }
 
 const readers: ReadonlyMap<TypeId, (cells: Cells) => unknown> = new Map<TypeId, (cells: Cells) => unknown>([
-  [rulesType.id, (cells) => [readRuleSet(cells), listLostRuleSets(cells)]],
+  [rulesType.id, (cells) => [readRuleSet(cells), readStoredRuleSets(cells)]],
   [purgeType.id, (cells) => purgeType.read(cells)],
   [recordType.id, readRecord],
   [notesTypeId, readNotes],

@@ -450,7 +450,7 @@ ERRORS: Final[Mapping[str, ErrorInfo]] = {
     "space_deleted": ErrorInfo(
         False,
         "unchanged",
-        "Get the space from the node again. This creates a new, empty one.",
+        "Get the space from the node again. This creates a new, empty one. A client declares its definition again by itself, and its writes succeed once that is in force.",
     ),
     "space_mismatch": ErrorInfo(
         False,

@@ -37,6 +37,7 @@ from skein_client import (
     ReplicationTimeoutError,
     SchemaViolationError,
     SchemaWarning,
+    SkeinError,
     StaleFenceError,
     Stop,
     TooLargeError,
@@ -479,6 +480,42 @@ class Definitions(WithSpace):
         self.assertRaisesRegex(ConstraintViolationError, "paid of a", hotel.record("a").set, {"paid": 100})
         other.create({**stay, "status": "cancelled"})
 
+    def test_a_definition_keeps_what_it_leaves_out(self):
+        rules = [{"rule": "unique", "field": "mail"}]
+
+        def declare(**parts):
+            client.space(self.name, define_space(**parts)).counter("n").incr()
+            stored = client.call("space", {"space": self.name})["rules"]
+            return len(stored["rules"]), stored["approvers"]
+
+        self.assertEqual(declare(rules=rules, approvers=["ada"]), (1, ["ada"]))
+        self.assertEqual(declare(version=2, last_write_wins=["at"]), (1, ["ada"]))
+        self.assertEqual(declare(version=3, indexes=[{"fields": ["mail"]}]), (1, ["ada"]))
+        self.assertEqual(declare(version=3, rules=[]), (0, ["ada"]))
+        self.assertEqual(declare(version=4, approvers=[]), (0, []))
+
+    def test_a_rule_that_does_not_fit_its_model_is_refused_with_the_model(self):
+        class Booking(BaseModel):
+            gpu: str
+            status: Literal["held", "cancelled"]
+
+        unique = {"rule": "unique", "fields": ["gpu"], "where": {"status": "held"}}
+        for rule, message in [
+            ({**unique, "fields": ["gpu_id"]}, "not gpu_id"),
+            ({**unique, "loser": {"status": "waitlisted"}}, "loser must be allowed by the schema"),
+        ]:
+            lab = connect_async().space(self.name, define_space(schemas={"res/": Booking}, rules=[rule]))
+            self.assertRaisesRegex(InvalidArgumentError, message, asyncio.run, lab.counter("n").incr())
+        self.direct.record("res/1").set({"untyped": True})
+
+    def test_a_handle_does_not_write_without_its_rules_after_its_space_was_deleted(self):
+        users = client.space(self.name, define_space(rules=[{"rule": "unique", "field": "mail"}]))
+        users.record("a").set({"mail": "x"})
+        lossy.call("deleteSpace", {"space": self.name})
+        self.assertRaisesRegex(SkeinError, "was deleted", users.record("a").set, {"mail": "x"})
+        users.record("a").set({"mail": "x"})
+        self.assertRaises(ConstraintViolationError, users.record("b").set, {"mail": "x"})
+
     def test_rules_and_indexes_are_declared_before_the_first_write(self):
         rules = [{"rule": "unique", "field": "mail"}]
         definition = define_space(version=2, rules=rules, indexes=[{"fields": ["mail"]}])
@@ -487,8 +524,9 @@ class Definitions(WithSpace):
         asyncio.run(users.record("a").set({"mail": "x"}))
         self.assertRaises(ConstraintViolationError, self.direct.record("b").set, {"mail": "x"})
         self.assertEqual([index.fields for index in self.direct.indexes()], [["mail"]])
-        self.assertEqual(client.conflicts.preview(self.name, definition)[0].flagged, 0)
-        client.space(self.name, define_space(version=1, rules=[])).counter("older").incr()
+        self.assertEqual(client.conflicts.preview(self.name, definition).impact[0].flagged, 0)
+        with self.assertWarnsRegex(SchemaWarning, r"version 1 .* is not in force.* rules \(unique\)"):
+            client.space(self.name, define_space(version=1, rules=[])).counter("older").incr()
         wrong = connect_async().space(self.name, define_space(version=3, rules=[{"rule": "uniq"}]))
         self.assertRaises(InvalidArgumentError, asyncio.run, wrong.counter("n").incr())
 

@@ -4,7 +4,7 @@
  * claim that another agent holds or for missing escrow rights.
  */
 import { SkeinError } from '@skein/core/base'
-import { declareRules } from '@skein/core/conflicts/node'
+import { declareRules, planDefinition } from '@skein/core/conflicts/node'
 import {
   prng,
   typeNamed,
@@ -98,8 +98,8 @@ export function makeWrite(
       const space = replica.open(name)
       const layer = nodeRun.conflicts.of(space)
       if (program?.rules !== undefined && layer.rules.set.version === 0) layer.declare(program.rules, host.nowMs, agent)
-      const { changes = [] } = (program?.schemas && layer.rules.schemas.plan(program.schemas)) ?? {}
-      if (changes.length > 0) layer.declareSchemas(changes, host.nowMs, agent)
+      const plan = program?.schemas && planDefinition(layer.rules, { jsonSchemas: program.schemas })
+      if (plan !== undefined && plan.schemaChanges.length > 0) layer.define(plan, host.nowMs, agent)
       const reason = chance.chance(0.2) ? 'because' : undefined
       const below = (count: number): number => chance.below(count)
       const writer = { agent, node: host.index, space: name, nowMs: host.nowMs, monotonicMs: host.at, below }

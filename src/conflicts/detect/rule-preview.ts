@@ -1,16 +1,19 @@
-/** Counts the existing entries that a rule set would flag or hold, without declaring it. */
+/** Shows what a rule set would do to the existing entries and conflicts, without declaring it. */
 import { none } from '../../base/collections/short-lists.ts'
 import type { RowReader } from '../../base/row-interfaces.ts'
-import { integer, object, string, type ValueOf } from '../../base/schema.ts'
+import { integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
 import type { StoredEntry } from '../../replica/entries/entry.ts'
 import { SecondaryIndex, type IndexDefinition } from '../../replica/indexes/secondary-index.ts'
 import { indexedParts } from '../../replica/indexes/space-indexes.ts'
 import type { Space } from '../../replica/space.ts'
+import { definitionChange, type DefinitionChange } from '../definition.ts'
+import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
+import type { PolicyStep } from '../resolve/escalation-policy.ts'
 import { keysOf } from '../rules/finding.ts'
 import type { RuleSet } from '../rule-set.ts'
 import { watches } from '../rules/rule-interface.ts'
-import type { ConflictRows } from './conflict-rows.ts'
+import type { ConflictIndex } from './conflict-index.ts'
 import { Evaluator } from './evaluator.ts'
 import { Invariants, subjectOf } from './invariants.ts'
 
@@ -26,21 +29,39 @@ export const ruleImpact = object({
 
 export interface RuleImpact extends ValueOf<typeof ruleImpact> {}
 
+export const previewFields = {
+  changes: { ...listOf(definitionChange), description: 'What the declaration adds, changes and removes.' },
+  impact: { ...listOf(ruleImpact), description: 'What each rule does to the existing entries.' },
+  ended: { ...integer, description: 'The number of open conflicts that would end without a decision.' },
+  decided: {
+    ...listOf(object({ policy: string, conflicts: integer, entries: integer })),
+    description:
+      'The policies that would then decide conflicts, or ask a resolver, and how many entries those name. Further conflicts may follow, as when a sum still exceeds its bound.',
+  },
+}
+const definitionPreview = object(previewFields)
+
+export interface DefinitionPreview extends Omit<ValueOf<typeof definitionPreview>, 'changes'> {
+  readonly changes: readonly DefinitionChange[]
+}
+
 const noRows: RowReader = { get: () => undefined }
 
 /** Builds the indexes of the invariants in memory. The caller passes every entry to `visit`, then runs `finish`. */
 export class RulePreview {
   readonly #space: Space
-  readonly #rows: ConflictRows
+  readonly #index: ConflictIndex
   readonly #rules: RuleSet
+  readonly #stepOf: (conflict: DerivedConflict) => PolicyStep
   readonly #indexes = new Map<IndexDefinition, SecondaryIndex>()
   readonly #invariants: Invariants
   readonly #subjects = new Map<string, Subject>()
 
-  constructor(space: Space, rows: ConflictRows, rules: RuleSet) {
+  constructor(space: Space, index: ConflictIndex, rules: RuleSet, stepOf: (conflict: DerivedConflict) => PolicyStep) {
     this.#space = space
-    this.#rows = rows
+    this.#index = index
     this.#rules = rules
+    this.#stepOf = stepOf
     this.#invariants = new Invariants(
       space,
       rules.rules,
@@ -72,16 +93,24 @@ export class RulePreview {
     this.#subjects.set(conflictId(this.#space.id, subject), subject)
   }
 
-  /** Pauses after each subject, so that other work can run. Returns the impact of each rule in force. */
-  *finish(): Generator<undefined, readonly RuleImpact[], void> {
+  /** Pauses after each subject, so that other work can run. */
+  *finish(): Generator<undefined, Omit<DefinitionPreview, 'changes'>, void> {
+    const { rows } = this.#index
     for (const index of this.#indexes.values()) index.isBuilt = true
     for (const active of this.#invariants.active)
       if (active.invariant.sumSubject !== undefined) this.#add(subjectOf(active, active.invariant.sumSubject))
-    for (const { subject } of this.#rows.all()) this.#add(subject)
-    const evaluator = new Evaluator(this.#space, this.#rows, this.#rules, this.#invariants)
+    for (const { subject } of rows.all()) this.#add(subject)
+    const evaluator = new Evaluator(this.#space, rows, this.#rules, this.#invariants)
     const keys = new Map(this.#rules.rules.map(({ name }) => [name, { flagged: new Set(), held: new Set() }]))
-    for (const subject of this.#subjects.values()) {
-      for (const reason of evaluator.evaluate(subject).conflict?.reasons ?? none) {
+    const byPolicy = new Map<string, (readonly string[])[]>()
+    let ended = 0
+    for (const [id, subject] of this.#subjects) {
+      const { conflict } = evaluator.evaluate(subject)
+      const step = conflict && this.#stepOf(conflict)
+      if (conflict === undefined && this.#index.open(id) !== undefined) ended++
+      if (step !== undefined && step.kind !== 'nothing')
+        byPolicy.getOrInsert(step.policy, []).push(conflict?.keys ?? none)
+      for (const reason of conflict?.reasons ?? none) {
         const ofRule = keys.get(reason.rule.name)
         for (const key of reason.heldKeys ?? keysOf([reason])) {
           ofRule?.flagged.add(key)
@@ -90,6 +119,14 @@ export class RulePreview {
       }
       yield
     }
-    return Array.from(keys, ([rule, { flagged, held }]) => ({ rule, flagged: flagged.size, held: held.size }))
+    return {
+      impact: Array.from(keys, ([rule, { flagged, held }]) => ({ rule, flagged: flagged.size, held: held.size })),
+      ended,
+      decided: Array.from(byPolicy, ([policy, all]) => ({
+        policy,
+        conflicts: all.length,
+        entries: new Set(all.flat()).size,
+      })),
+    }
   }
 }

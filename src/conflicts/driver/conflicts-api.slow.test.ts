@@ -351,8 +351,8 @@ test('preview counts what rules would flag or hold, changes nothing, and agrees 
     ],
   })
   const { root } = space.status()
-  const impacts = await node.conflicts.preview('s', definition)
-  expect(impacts.filter(({ flagged }) => flagged > 0)).toEqual([
+  const { impact } = await node.conflicts.preview('s', definition)
+  expect(impact.filter(({ flagged }) => flagged > 0)).toEqual([
     { rule: 'unique', flagged: 2, held: 2 },
     { rule: 'bound', flagged: 1, held: 0 },
     { rule: 'exclusive', flagged: 1, held: 1 },

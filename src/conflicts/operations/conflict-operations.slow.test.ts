@@ -459,7 +459,7 @@ test('a declaration reports the entries that its rules flag, and a dry run decla
   const put = (body: object, name = 's') => it.request('PUT', `/v1/spaces/${name}`, { body })
   const options = { disable: ['text'], lastWriteWins: ['updatedAt'] } as const
   const declaration = { rules: [{ rule: 'unique', field: 'email', hold: true }], ...options } as const
-  const impact = await node.conflicts.preview('s', defineSpace(declaration))
+  const { impact } = await node.conflicts.preview('s', defineSpace(declaration))
   expect(impact[0]).toMatchObject({ rule: 'unique', flagged: 2 })
   expect((await put({ ...declaration, dryRun: true })).body).toMatchObject({ impact, rules: { version: 0 } })
   expect(await put({ ...declaration, dryRun: true }, 'nowhere')).toMatchObject({ status: 404 })

@@ -1,7 +1,14 @@
 /** Operations on the rules and the schemas of a space. */
-import { declareSchemas, parseDeclarations } from '../declared-schemas.ts'
-import { ruleImpact, type RuleImpact } from '../detect/rule-preview.ts'
-import { ruleSetFields, declareRules, lastWriteWinsChangeFields } from '../rule-set.ts'
+import { declareSchemas, noSchemas, parseDeclarations } from '../declared-schemas.ts'
+import { previewFields, type DefinitionPreview } from '../detect/rule-preview.ts'
+import {
+  ruleSetFields,
+  ruleSetParts,
+  declareRules,
+  lastWriteWinsChangeFields,
+  type RuleSetOptions,
+} from '../rule-set.ts'
+import type { Fields } from '../../base/encoding/value.ts'
 import { lastWriteWinsList } from '../rules/last-write-wins.ts'
 import { ruleKinds } from '../rules/all-rules.ts'
 import { checkName } from '../../handles/write-settings.ts'
@@ -9,10 +16,9 @@ import { agentOf, hasPermission, requirePermission, type Caller } from '../../se
 import { operation } from '../../service/operation.ts'
 import { authorship, storeCodes } from '../../service/common-parameters.ts'
 import { limits } from '../../base/limits.ts'
-import { anyFields, listOf, mapOf, object, string, boolean, integer } from '../../base/schema.ts'
+import { anyFields, invalid, listOf, mapOf, object, string, boolean, integer } from '../../base/schema.ts'
 import { spaceFields, type SpaceStatus } from '../../node/api/space-handle.ts'
 import type { Service } from '../../service/service.ts'
-import { ConflictService, type RulesInput } from './conflict-service.ts'
 import type { SpaceRules } from '../driver/conflicts-api.ts'
 
 const rule = {
@@ -42,45 +48,47 @@ const schemasByPrefix = {
   examples: [{ 'card/': { record: { properties: { title: { type: 'string' } }, additionalProperties: false } } }],
 }
 
-/** The arguments that are declared together with the rules. */
-const withRules = ['version', ...Object.keys(ruleSetFields).map((field) => field.replace('?', '')), 'dryRun']
+const superseded = { ...listOf(string), description: 'The prefixes for which a newer schema stays in force.' }
 
 export const ruleOperations = [
   operation({
     name: 'declare',
     http: 'PUT /v1/spaces/{space}',
-    body: ['rules', ...withRules],
-    summary: 'Creates a space, declares its rules, or both. The first write to a space also creates it.',
+    body: [...ruleSetParts, 'schemas', 'version', 'dryRun'],
+    summary:
+      'Creates a space, changes its definition, or both. What is left out stays as it is, and `[]` removes a list. The first write to a space also creates it.',
     permission: 'any',
     repeat: 'idempotent',
-    parameters: {
-      ...object({
-        space: string,
-        'rules?': listOf(rule),
-        'version?': {
-          ...integer,
-          minimum: 1,
-          description: 'The version of the rules, 1 by default. The highest version in the fleet is in force.',
-        },
-        ...ruleSetFields,
-        'dryRun?': { ...boolean, description: 'Only report the `impact`. The space must exist; `version` is ignored.' },
-        'agent?': authorship['agent?'],
-      }),
-      dependentRequired: Object.fromEntries(withRules.map((name) => [name, ['rules']])),
-    },
+    parameters: object({
+      space: string,
+      'rules?': listOf(rule),
+      'version?': {
+        ...integer,
+        minimum: 1,
+        description: 'The version of the definition, 1 by default. The highest version in the fleet is in force.',
+      },
+      ...ruleSetFields,
+      'schemas?': schemasByPrefix,
+      'dryRun?': { ...boolean, description: 'Only preview the change, whatever its version. The space must exist.' },
+      'agent?': authorship['agent?'],
+    }),
     response: object({
       created: boolean,
       ...ruledSpace,
+      superseded,
+      changes: previewFields.changes,
       impact: {
-        ...listOf(ruleImpact),
+        ...previewFields.impact,
         description:
           'What each rule does to the existing entries. Empty for a new space, and if the rules were in force already.',
       },
+      'ended?': previewFields.ended,
+      'decided?': previewFields.decided,
     }),
     statuses: { 201: 'The space was created.' },
     codes: ['invalid_argument', 'not_found', 'too_large', 'rules_superseded', ...storeCodes],
-    async run(service, caller, { space: name, agent, ...rules }) {
-      return { ...(await declareSpace(service, caller, name, rules, agent)), ...describeSpace(service, name) }
+    async run(service, caller, { space: name, ...request }) {
+      return { ...(await declareSpace(service, caller, name, request)), ...describeSpace(service, name) }
     },
   }),
   operation({
@@ -133,31 +141,11 @@ export const ruleOperations = [
       },
       'agent?': authorship['agent?'],
     }),
-    response: object({
-      superseded: { ...listOf(string), description: 'The prefixes for which a newer schema stays in force.' },
-    }),
+    response: object({ superseded, generation: spaceFields.generation }),
     codes: ['invalid_argument', 'too_large', ...storeCodes],
-    // Nothing is awaited before the declaration, or the writes that follow it on a stream would escape the schemas.
-    async run({ node }, caller, { space: name, schemas: byPrefix, version, agent }) {
-      const declared = parseDeclarations(byPrefix, version)
-      const existing = node.replica.find(name)
-      const plan = existing && node.conflicts.schemas(existing).compare(declared)
-      // A declaration that changes nothing needs no `admin` permission, so that all applications of a space can share
-      // one definition.
-      if (plan?.changes.length === 0) return { superseded: plan.superseded }
-      // These schemas may be in force, and not have arrived yet.
-      if (!hasPermission(caller, 'admin', name)) node.firstCatchUp.check(name)
-      requirePermission(caller, 'admin', name)
-      node.firstCatchUp.checkWritable(name)
-      const by = agentOf(caller, agent)
-      if (by !== undefined) checkName(by, 'agent name', limits.agentBytes)
-      // Compiling can take a large part of a second, so it comes after the permission check.
-      const schemas = declareSchemas(byPrefix, version)
-      node.space(name)
-      const space = node.replica.open(name)
-      const { superseded } = node.conflicts.declareSchemas(space, schemas, by)
-      await node.whenStored(node.batchToAwait('disk'))
-      return { superseded }
+    async run(service, caller, { space: name, ...request }) {
+      const outcome = await declareSpace(service, caller, name, request)
+      return { superseded: outcome.superseded, generation: service.node.replica.generationOf(name) }
     },
   }),
   operation({
@@ -180,39 +168,65 @@ export const ruleOperations = [
 ]
 
 function describeSpace(service: Service, name: string): SpaceStatus & { readonly rules: SpaceRules } {
-  return { ...service.requireSpace(name).status(), rules: new ConflictService(service).rules(name) }
+  return { ...service.requireSpace(name).status(), rules: service.node.conflicts.rules(name) }
 }
 
-/**
- * Creates a space, declares its rules, or both. Invalid rules are rejected before anything is created. A dry run
- * changes nothing, and accepts any version.
- */
+interface DeclarationRequest extends RuleSetOptions {
+  readonly rules?: unknown
+  readonly schemas?: Fields
+  readonly version?: number
+  readonly dryRun?: boolean
+  readonly agent?: string
+}
+
+interface DeclarationOutcome
+  extends Pick<DefinitionPreview, 'changes' | 'impact'>, Partial<Pick<DefinitionPreview, 'ended' | 'decided'>> {
+  readonly created: boolean
+  readonly superseded: readonly string[]
+}
+
+/** Creates a space, changes its definition, or both. An invalid definition is rejected before anything changes. */
 async function declareSpace(
   service: Service,
   caller: Caller,
   name: string,
-  { rules: declared, version, dryRun = false, ...options }: Partial<RulesInput> & { readonly dryRun?: boolean },
-  agent: string | undefined,
-): Promise<{ readonly created: boolean; readonly impact: readonly RuleImpact[] }> {
-  const conflicts = new ConflictService(service)
-  const rules = declared === undefined ? undefined : declareRules(declared, version, options)
-  if (rules !== undefined && !dryRun) {
-    conflicts.checkVersion(name, rules)
-    // Redeclaring the rules in force needs no `admin` permission and reads no entry, so that all applications of a
-    // space can share one definition.
-    if (conflicts.isInForce(name, rules)) return { created: false, impact: [] }
-  }
-  // The space and these rules may exist, and not have arrived yet.
-  service.node.firstCatchUp.check(name)
+  { rules: list, schemas, version, dryRun = false, agent, ...options }: DeclarationRequest,
+): Promise<DeclarationOutcome> {
+  const { node } = service
+  const hasRuleSet = list !== undefined || Object.keys(options).length > 0
+  const hasDefinition = hasRuleSet || schemas !== undefined
+  if (version !== undefined && !hasDefinition) throw invalid('version', 'requires rules, schemas or another part')
+  const declared = hasRuleSet ? declareRules(list, version, options) : undefined
+  const active = node.conflicts.activeRules(name)
+  const rules = declared !== undefined && (dryRun || active?.isNew(declared) !== false) ? declared : undefined
+  const compared = (active?.schemas ?? noSchemas).compare(parseDeclarations(schemas ?? {}, version))
+  const unchanged = { created: false, superseded: compared.superseded, changes: [], impact: [] }
+  // A declaration that changes nothing needs no `admin` permission and reads no entry, so that all applications of a
+  // space can share one definition.
+  const hasEffect = rules !== undefined || compared.changes.length > 0
+  if (active !== undefined && hasDefinition && !hasEffect && !dryRun) return unchanged
+  // The space and this definition may exist, and not have arrived yet.
+  if (hasRuleSet || !hasDefinition || !hasPermission(caller, 'admin', name)) node.firstCatchUp.check(name)
   requirePermission(caller, 'admin', name)
+  if (hasEffect && !dryRun) node.firstCatchUp.checkWritable(name)
   const by = agentOf(caller, agent)
   if (by !== undefined) checkName(by, 'agent name', limits.agentBytes)
+  // Compiling can take a large part of a second, so it comes after the permission check.
+  const plan = node.conflicts.plan(name, { rules, jsonSchemas: schemas && declareSchemas(schemas, version) })
+  if (dryRun) {
+    service.requireSpace(name)
+    return { ...unchanged, ...(await node.conflicts.previewPlan(name, plan)) }
+  }
+  const define = async (): Promise<void> => {
+    node.conflicts.define(service.queriedSpace(name, { local: true }), plan, by)
+    await node.whenStored(node.batchToAwait('disk'))
+  }
   // The declaration waits neither for the count nor for a new space to be stored, or the writes that follow it on a
   // stream would escape the rules.
-  const [impact = [], created] = await Promise.all([
-    rules && conflicts.preview(name, rules),
-    !dryRun && service.createSpace(name),
-    !dryRun && rules && conflicts.declare(name, rules, by),
+  const [preview, created] = await Promise.all([
+    rules && active && node.conflicts.previewPlan(name, plan),
+    service.createSpace(name),
+    hasEffect && define(),
   ])
-  return { created, impact }
+  return { ...unchanged, created, changes: plan.changes, impact: preview?.impact ?? [] }
 }

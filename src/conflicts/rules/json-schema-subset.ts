@@ -164,6 +164,24 @@ export class JsonSchema {
     }
     return { kind: 'listed' }
   }
+
+  /** Returns why the field at `path` must not have this value, if that holds whatever the other fields are. */
+  issueOfField(path: readonly string[], value: Value): Issue | undefined {
+    let shapes = [this.#root]
+    for (const name of path) {
+      const reached = new Set(shapes)
+      shapes = []
+      for (const { words, properties, alternatives } of reached) {
+        const property = properties.get(name)
+        if (property !== undefined) shapes.push(property)
+        else if (!mayBeObject(words) || words['additionalProperties'] === false) continue
+        else if (alternatives === undefined) return undefined
+        else for (const alternative of alternatives) reached.add(alternative)
+      }
+    }
+    const issues = shapes.map((shape) => new Run(value).collect(shape, value)[0])
+    return issues.includes(undefined) ? undefined : issues[0]
+  }
 }
 
 export type FieldLookup =

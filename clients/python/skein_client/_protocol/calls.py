@@ -27,6 +27,8 @@ class Call:
     """Receives the response to a cancelled call, and returns a call that gives back what it has acquired."""
     retry: bytes | None = None
     """The field `retry` of a commit. It is sent only to a node that accepts it."""
+    defined_in: int | None = None
+    """The generation of the space beyond which this write would escape the definition of its handle."""
     response: Any = None
     error: SkeinError | None = None
     is_done = False

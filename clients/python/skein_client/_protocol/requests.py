@@ -133,8 +133,8 @@ class Requests:
         if not waiting or self._last_number - self.confirmed >= SESSION_RESPONSES // 2:
             return False
         calls = [waiting.popleft()]
-        head, size = calls[0].head, len(calls[0].text)
-        while head is not None and waiting and waiting[0].head == head:
+        head, defined_in, size = calls[0].head, calls[0].defined_in, len(calls[0].text)
+        while head is not None and waiting and waiting[0].head == head and waiting[0].defined_in == defined_in:
             size += len(waiting[0].text)
             if len(calls) == _MAX_GROUP_WRITES or size > _MAX_GROUP_BYTES:
                 break

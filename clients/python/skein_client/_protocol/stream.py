@@ -90,6 +90,7 @@ class Stream:
         """What was last confirmed over this connection. None until the session has been opened on it."""
         self._takes_deadlines = False
         self._takes_retries = False
+        self._takes_definitions = False
         self._clock_offset_s = 0.0
         """How far the node's clock is ahead of `time.time`."""
         # These are by `time.monotonic`, because deadlines need real time.
@@ -167,6 +168,7 @@ class Stream:
         self.node = str(hello["node"])
         self._takes_deadlines = hello.get("deadlines") is True
         self._takes_retries = hello.get("retries") is True
+        self._takes_definitions = hello.get("definitions") is True
         self._clock_offset_s = hello["at"] / 1000 - time.time()
         self._nodes.reset()
         self._connected_ms = self._served_ms = self._now_ms
@@ -272,6 +274,8 @@ class Stream:
         request.first_sent_at = request.first_sent_at or now
         if call.retry and self._takes_retries:
             fields = b'"retry":%b,%b' % (call.retry, fields)
+        if call.defined_in is not None and call.has_deadline and self._takes_definitions:
+            fields = b'"definedIn":%d,%b' % (call.defined_in, fields)
         if call.sees_own_writes and call.space is not None:
             request.own_writes = self._owner.own_writes.missing(call.space, self.node)
             if request.own_writes:

@@ -182,11 +182,14 @@ class Conflicts(Guided):
             "propose", id, {"revision": revision, "choice": choice, "confidence": confidence, **options}
         )
 
-    def preview(self, space: str, definition: SpaceDefinition) -> builtins.list[types.RuleImpact]:
-        """Counts the existing entries that each rule of a definition would flag or hold. Nothing is declared."""
-        rules = dict(definition.requests).get("declare", {"rules": []})
-        response = self._request("declare", {**rules, "space": space, "dryRun": True})
-        return [types.RuleImpact(impact) for impact in response["impact"]]
+    def preview(self, space: str, definition: SpaceDefinition) -> types.DeclareResponse:
+        """
+        Shows what the rules and schemas of a definition would change (`changes`), and what would then become of the
+        existing entries and conflicts (`impact`, `ended`, `decided`). Nothing is declared.
+        """
+        requests = dict(definition.requests)
+        declaration = requests.get("declare") or requests.get("declareSchemas", {})
+        return types.DeclareResponse(self._request("declare", {**declaration, "space": space, "dryRun": True}))
 
     def last_write_wins(
         self,
