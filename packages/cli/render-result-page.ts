@@ -36,7 +36,7 @@ function timeText(ms: number): string {
 
 const relativeTimeText = (ms: number): string => (ms > 0 ? `in ${durationText(ms)}` : agoText(-ms))
 
-function textOf(detail: Detail | Sentence): string {
+export function textOf(detail: Detail | Sentence): string {
   if (detail === undefined) return ''
   if (typeof detail !== 'object') return String(detail)
   if (isSentence(detail)) return detail.map(textOf).join('')

@@ -20,6 +20,11 @@ const budgetValue: Schema<BudgetValue> = object({
     { amount: integer, every: { ...string, description: 'A cron expression.' }, timeZone: string },
     'The schedule of a refilling budget. The amounts then describe the current period.',
   ),
+  'changePendingUntil?': {
+    ...integer,
+    description:
+      'Set while a node has yet to apply a changed amount of the refill: when the last period ends that was granted the earlier amount.',
+  },
 })
 
 const fields = {

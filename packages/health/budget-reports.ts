@@ -1,7 +1,15 @@
 /** Budget reports: the remaining amount and, for a single budget, its spenders, waiting tasks and rights holders. */
 import { asList, type Value } from '@skein/core/base'
 import { toHex } from '@skein/core/primitives'
-import { budget, decodeRefill, hasPermission, poolOrigin, type Caller, type Service } from '@skein/core/plugin'
+import {
+  budget,
+  decodeRefill,
+  hasPermission,
+  poolOrigin,
+  withoutPeriod,
+  type Caller,
+  type Service,
+} from '@skein/core/plugin'
 import { periodsOf } from '@skein/core/budgets/node'
 import type { BudgetState, HistoryItem } from '@skein/core'
 import { tasksByBudget } from './timeline.ts'
@@ -48,9 +56,7 @@ export async function listBudgets(
     }
     // Omit the per-period entries of budgets that refill periodically. Such a budget has one extra entry for each
     // period, with an `@` suffix on its key, but its main entry already reports the current period.
-    for (const key of keys.filter(
-      (candidate) => !refilling.has(candidate.replace(/@[^@]*$/, '')) || refilling.has(candidate),
-    ))
+    for (const key of keys.filter((candidate) => !refilling.has(withoutPeriod(candidate)) || refilling.has(candidate)))
       views.push(viewOf(service, space, key))
   }
   return views.toSorted((a, b) => Number(a.value.available > 0) - Number(b.value.available > 0))

@@ -70,6 +70,7 @@ export function budgetPage(budget: Budget): ResultPage {
       waiting.length > 0 &&
         sentence`${countText(waiting.length, 'task')} ${waiting.length === 1 ? 'is' : 'are'} blocked on it.`,
       refill && sentence`It refills to ${refill.amount} on the schedule ${refill.every} (${refill.timeZone}).`,
+      pendingChangeText(value),
       unreachable > 0 && sentence`${unreachable} cannot be spent until the nodes that hold the rights are reachable.`,
       stranded > 0 && sentence`${stranded} are stranded on nodes that are gone.`,
       overspent > 0 && sentence`It is overspent by ${overspent}: see ${'`skein health`'}.`,
@@ -127,6 +128,12 @@ export function budgetPage(budget: Budget): ResultPage {
         : [next('refund', 'release a reservation whose process has died', 'ID')]),
     ],
   }
+}
+
+/** Says for how long an earlier amount of the refill can remain in force, if a node has yet to apply the current one. */
+export function pendingChangeText({ changePendingUntil: time }: Budget['value']): Sentence | undefined {
+  if (time === undefined) return undefined
+  return sentence`Not every node has applied the new amount. While one is away, the earlier amount can stay in force, at the latest until ${{ time }}.`
 }
 
 function availableDetail({ value: { available, granted } }: Pick<Budget, 'value'>): Detail {

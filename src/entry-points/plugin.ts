@@ -3,7 +3,7 @@ export type { SessionReport, SyncEvent } from '../anti-entropy/outputs-and-limit
 export { pathOf, type Sibling } from '../crdt/cell-model-and-merge.ts'
 export { typeOf, type TypeName } from '../crdt/types/all-types.ts'
 export type { Arguments } from '../crdt/argument-validators.ts'
-export { decodeRefill, poolOrigin } from '../crdt/types/budget/budget-ledger.ts'
+export { decodeRefill, poolOrigin, withoutPeriod } from '../crdt/types/budget/budget-ledger.ts'
 export { budget } from '../crdt/types/budget/budget.ts'
 export { record } from '../crdt/types/record.ts'
 export { register } from '../crdt/types/register.ts'

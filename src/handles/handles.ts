@@ -426,16 +426,21 @@ export class AnyBudget<Kind extends HandleResults> extends AnyHandle<Kind, Budge
 
   /**
    * Refills the budget with this amount at each time matching a cron expression. Whatever remains of the previous
-   * period expires. The node that receives this call makes the grants, one period ahead. An amount of 0 stops the
-   * refills.
+   * period expires. The node that receives this call makes the grants, one period ahead. A changed amount also applies
+   * to the current period, and an amount of 0 stops the refills. If `every` or `timeZone` is omitted, it stays as it is.
+   * The first call needs `every`, and its time zone is UTC by default.
    */
   refill(options: {
     readonly amount: number
-    readonly every: string
+    readonly every?: string
     readonly timeZone?: string
   }): HandleResult<Kind, 'receipt'> {
-    const { amount, every, timeZone = 'UTC' } = checkOptions(options, ['amount', 'every', 'timeZone'])
-    return this.run('refill', { amount, every, timeZone })
+    const { amount, every, timeZone } = checkOptions(options, ['amount', 'every', 'timeZone'])
+    return this.run('refill', {
+      amount,
+      ...(every !== undefined && { every }),
+      ...(timeZone !== undefined && { timeZone }),
+    })
   }
 
   /**

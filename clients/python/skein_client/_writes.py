@@ -184,9 +184,12 @@ class BudgetWrites[W, R](EntryWrites[W]):
         """Cancels a reservation without spending."""
         return self._run("refund", id=id)
 
-    def refill(self, amount: int, every: str, time_zone: str = "UTC") -> W:
-        """Grants the amount at each time of the cron expression `every`. What remains of a period expires."""
-        return self._run("refill", amount=amount, every=every, timeZone=time_zone)
+    def refill(self, amount: int, every: str | None = None, time_zone: str | None = None) -> W:
+        """
+        Grants the amount at each time of the cron expression `every`. What remains of a period expires. A changed
+        amount also applies to the current period. An omitted `every` or `time_zone` stays as it is.
+        """
+        return self._run("refill", **omit_none(amount=amount, every=every, timeZone=time_zone))
 
     def reimburse(self, amount: int) -> W:
         """Returns a spent amount to the budget, because what it paid for was undone."""

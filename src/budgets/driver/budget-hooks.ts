@@ -21,10 +21,11 @@ export function budgetHooks(node: SkeinNode): readonly NodeHooks[] {
   machine.attach(() => reclaimAuditing(replica.audit))
   const rights = machine.attach((context) => new BudgetRights(context))
   const writeOnce = node.writeOnce.bind(node)
-  const refills = new BudgetRefills({ id, replica, scheduler, rights, handleOf, requestRights, writeOnce })
   const journal = new BudgetJournal({ journal: node.journal, scheduler, rights, now, handleOf })
   const handover = new RightsHandover({ id, replica, scans, fleet, rights, now, requestCommit })
   const strandedRights = new StrandedRights({ id, replica, machine, scans, fleet, now, handleOf, requestRights })
+  const stateOf = strandedRights.stateOf.bind(strandedRights)
+  const refills = new BudgetRefills({ id, replica, scheduler, rights, handleOf, stateOf, requestRights, writeOnce })
 
   /** Asks peers for rights, because this node holds fewer than `amount`. */
   function requestRights(space: Space, key: string, amount: number): void {
@@ -43,7 +44,7 @@ export function budgetHooks(node: SkeinNode): readonly NodeHooks[] {
         return strandedRights.reclaim(options)
       },
     },
-    typeExtensions: [budgetExtension((origin, space) => strandedRights.stateOf(origin, space))],
+    typeExtensions: [budgetExtension(stateOf)],
     async load() {
       for await (const page of store.range(budgetRows)) for (const [key] of page) rights.load(key)
     },

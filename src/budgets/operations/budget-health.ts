@@ -1,4 +1,6 @@
 /** What budgets add to the health report. */
+import { budget } from '../../crdt/types/budget/budget.ts'
+import { decodeRefill } from '../../crdt/types/budget/budget-ledger.ts'
 import { hasPermission, type Caller } from '../../service/auth/authorize.ts'
 import { createProblem, type HealthChecks, type PluginProblem } from '../../service/health.ts'
 import type { Service } from '../../service/service.ts'
@@ -15,16 +17,19 @@ export const budgetHealth: HealthChecks = {
   inspect: async (service, caller) => ({ problems: await budgetRightsProblems(service, caller) }),
 }
 
-/** Reports budgets that are overspent, or whose rights are stranded on nodes that are gone. */
-async function budgetRightsProblems({ node }: Service, caller: Caller): Promise<readonly PluginProblem[]> {
+/** Reports budgets that are overspent, whose rights are stranded on nodes that are gone, or that no node refills. */
+async function budgetRightsProblems(service: Service, caller: Caller): Promise<readonly PluginProblem[]> {
+  const { node } = service
   const problems: PluginProblem[] = []
+  const hasArbiter = node.tasks.arbiter !== undefined
   for (const [[, space = '', key = '']] of node.journal.all('budget')) {
     await node.yieldToScheduler(caller.id)
-    if (node.replica.find(space) === undefined || !hasPermission(caller, 'read', space, key)) continue
+    const replicated = node.replica.find(space)
+    if (replicated === undefined || !hasPermission(caller, 'read', space, key)) continue
     const handle = node.space(space).as({ local: true })
     // The journal outlives a deleted space, whose successor may have another type under this key.
     if (!handle.has(key, 'budget')) continue
-    const { available, spendable, stranded, overspent } = handle.budget(key).get().value
+    const { granted, available, spendable, stranded, overspent } = handle.budget(key).get().value
     const command = `\`${commandText(reclaimBudgetAction(space, key))}\``
     const add = (...texts: [summary: string, detail: string, remedy: string]): void => {
       problems.push(createProblem('budget', texts, ['budgets', space, key]))
@@ -39,6 +44,17 @@ async function budgetRightsProblems({ node }: Service, caller: Caller): Promise<
       const detail = `Only ${spendable} can be spent.`
       const remedy = `Make sure that those nodes have stopped, then run ${command}.`
       add(`Budget ${key} has ${stranded} stranded on nodes that are gone`, detail, remedy)
+    }
+    const refill = hasArbiter ? undefined : decodeRefill(handle.entry(key).cells(budget.id))
+    if (refill === undefined) continue
+    const granter = node.strandedRights.stateOf(refill.origin, replicated)
+    // A period is granted ahead, so a node that is expected back is missed only once the budget is empty.
+    if (granter === 'gone' || (granter === 'unreachable' && granted === 0)) {
+      const name = service.nameOf(node.strandedRights.holderOf(refill.origin), node.peers.names())
+      const effect = granted === 0 ? 'The current period is empty' : 'Only the periods that it has granted can be spent'
+      const again = { label: 'refill', command: 'budget refill', args: [space, key, String(refill.amount)] }
+      const remedy = `Run \`${commandText(again)}\` on a host that stays, which then grants them.`
+      add(`The refills of budget ${key} have ended`, `${name}, which grants them, is ${granter}. ${effect}.`, remedy)
     }
   }
   return problems

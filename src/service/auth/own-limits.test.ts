@@ -85,9 +85,11 @@ test('an agent spends from a budget, but neither creates, deletes nor bypasses o
 
   const daily = { type: 'budget', op: 'refill', amount: 100, every: '0 0 * * *' }
   await it.asAdmin('op', { key: 'daily', operation: daily })
-  await it.space.budget('daily@2020-01-01').grant(100)
-  expect(await run('daily@2020-01-01', 'spend')).toMatchObject(forbidden)
-  expect(await run('daily@2099-01-01', 'grantOnce')).toMatchObject(forbidden)
+  await it.space.budget('daily@2020-01-01T00:00Z').grant(100)
+  expect(await run('daily@2020-01-01T00:00Z', 'spend')).toMatchObject(forbidden)
+  expect(await run('daily@2099-01-01T00:00Z', 'grantOnce')).toMatchObject(forbidden)
+  await it.space.budget('daily@example.com').grant(100)
+  expect(await run('daily@example.com', 'spend')).toMatchObject({ changed: true })
 })
 
 test("an agent closes its own reservations, but not another's", async () => {

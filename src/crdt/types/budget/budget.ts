@@ -27,6 +27,9 @@
  *
  * `grantOnce` creates a budget. If several nodes create it before they hear of each other, only the earliest grant
  * counts, but each node can spend the amount until then. Spending beyond the amount is reported as `overspent`.
+ *
+ * The arguments `forTask`, `forRefill` and `refillAmount` are not among the parameters of their operations, so only the
+ * node itself can pass them.
  */
 import { SkeinError } from '../../../base/errors.ts'
 import { limits } from '../../../base/limits.ts'
@@ -45,10 +48,12 @@ import {
 } from '../../argument-validators.ts'
 import {
   accountPath,
+  adjustmentPath,
   decodeLedger,
   emptyAccount,
   encodeAccount,
   encodeTakeover,
+  excessOver,
   ownReservations,
   initialGrantPath,
   receivedBy,
@@ -112,6 +117,8 @@ class BudgetEdit {
   readonly #change: Change
   readonly #cells: Cells
   readonly #me: OriginId
+  /** The amount of the refill, if this is its current period. */
+  readonly #refillAmount: number | undefined
   /**
    * A deferred update of the account's reservations. The update mutates them in place and cannot be undone, so `write`
    * runs it last, when the operation can no longer fail.
@@ -120,18 +127,20 @@ class BudgetEdit {
   /** The ids of the reservations that this operation closes. */
   readonly #closed: string[] = []
 
-  constructor(cells: Cells, change: Change) {
+  constructor(cells: Cells, change: Change, { refillAmount }: Arguments) {
     this.#cells = cells
+    this.#refillAmount = typeof refillAmount === 'number' ? refillAmount : undefined
     this.#before = loadLedger(cells, change)
     this.#change = change
     this.#me = change.origin
-    const { accounts, transfers, takeovers, initialGrants, reimbursed, released } = this.#before
+    const { accounts, transfers, takeovers, initialGrants, reimbursed, adjustments, released } = this.#before
     this.#ledger = {
       accounts: new Map(accounts),
       transfers: new Map([...transfers].map(([from, outgoing]) => [from, new Map(outgoing)])),
       takeovers: new Map(takeovers),
       initialGrants: new Map(initialGrants),
       reimbursed: new Map(reimbursed),
+      adjustments: new Map(adjustments),
       released,
     }
     this.#takeOver()
@@ -187,6 +196,17 @@ class BudgetEdit {
     this.account = { ...this.account }
   }
 
+  /** Records that a grant or a revocation belongs to the refill. */
+  adjust(amount: number, origin: OriginId = this.#me): void {
+    this.#ledger.adjustments.set(origin, (this.#ledger.adjustments.get(origin) ?? 0) + amount)
+  }
+
+  /** Records all grants as the refill's, if 0.11 or earlier has granted this period, and left no record of the amount. */
+  adoptGrants(): void {
+    const { initialGrants, adjustments } = this.#ledger
+    if (initialGrants.size + adjustments.size === 0 && this.granted > 0n) this.adjust(Number(this.granted), poolOrigin)
+  }
+
   reimburse(amount: number): void {
     const { spent } = sumsOf(this.#ledger)
     if (BigInt(amount) > spent) throw invalidArgument('amount', `at most ${spent}, the total spent`, amount)
@@ -201,15 +221,16 @@ class BudgetEdit {
   }
 
   /**
-   * Throws unless this origin has the rights to use the amount. While a reclaim or a duplicate initial grant has left
-   * an overdraft, the other origins hold more rights than the budget has left, so a spend must also fit into the
-   * remainder.
+   * Throws unless this origin has the rights to use the amount. After a reclaim, a duplicate initial grant or a lowered
+   * refill, the origins may hold more rights than the budget has left, so a spend must also fit into the remainder.
    */
   requireRights(amount: number, use: 'spend' | 'move' = 'spend'): void {
     const { rights, granted, revoked, spent, held: reserved } = sumsOf(this.#ledger)
     const own = Number(rights.get(this.#me) ?? 0n)
-    const inFleet = Number(granted - revoked - spent - reserved)
-    const mayHaveOverdraft = rights.has(poolOrigin) || this.#ledger.initialGrants.size > 1
+    const left = Number(granted - revoked - spent - reserved)
+    const excess = this.#refillAmount === undefined ? 0 : excessOver(this.#ledger, this.#refillAmount)
+    const inFleet = left - withheld(left, excess)
+    const mayHaveOverdraft = excess > 0 || rights.has(poolOrigin) || this.#ledger.initialGrants.size > 1
     const free = Math.max(0, use === 'spend' && mayHaveOverdraft ? Math.min(own, inFleet) : own)
     if (amount <= free) return
     let waiting = 0
@@ -264,7 +285,7 @@ class BudgetEdit {
   }
 
   write(): void {
-    const { accounts, transfers, takeovers, initialGrants, reimbursed } = this.#ledger
+    const { accounts, transfers, takeovers, initialGrants, reimbursed, adjustments } = this.#ledger
     const before = this.#before
     const change = this.#change
     const stage = <T>(
@@ -291,6 +312,7 @@ class BudgetEdit {
       change.put(path, [time, amount]),
     )
     stage(before.reimbursed, reimbursed, reimbursedPath, putTotal)
+    stage(before.adjustments, adjustments, adjustmentPath, putTotal)
     for (const id of this.#closed) change.remove(reserverPath(id))
     this.#reserve?.(this.account.held)
     const weight = 1024 + 128 * this.account.held.size
@@ -428,6 +450,11 @@ class BudgetEdit {
   }
 }
 
+/** Returns the part of what a period has left that a lowered refill no longer allows. */
+export function withheld(left: number, excess: number): number {
+  return Math.max(0, Math.min(left, excess))
+}
+
 /** Defines an operation on the writer's account. If `act` throws, nothing is written. */
 function accountOperation(
   parameters: readonly string[],
@@ -436,7 +463,7 @@ function accountOperation(
   return {
     parameters,
     run(cells, change, args) {
-      const edit = new BudgetEdit(cells, change)
+      const edit = new BudgetEdit(cells, change, args)
       const result = act(edit, args, change)
       edit.write()
       return result
@@ -472,6 +499,11 @@ export interface BudgetValue extends BudgetState {
   readonly spendable: number
   /** The rights and reservations of nodes that are gone. Only a reclaim makes them spendable again. */
   readonly stranded: number
+  /**
+   * Set while a node has yet to apply a changed amount of the refill: the wall-clock time in milliseconds at which the
+   * last period ends that was granted the earlier amount.
+   */
+  readonly changePendingUntil?: number
 }
 
 /**
@@ -492,6 +524,9 @@ const amountOf = (args: Arguments): number => integerArgument(args, 'amount', { 
 
 const create = accountOperation(['amount'], (edit, args) => edit.create(amountOf(args)))
 
+/** Lets a period that 0.11 or earlier has granted follow the refill's amount from now on. */
+export const adoptGrants: TypeOperation = accountOperation([], (edit) => edit.adoptGrants())
+
 export const budget: CrdtType<BudgetState> = {
   id: 9,
   name: 'budget',
@@ -502,6 +537,10 @@ export const budget: CrdtType<BudgetState> = {
     grant: accountOperation(['amount'], (edit, args) => {
       const amount = amountOf(args)
       if (edit.granted + BigInt(amount) > BigInt(max)) throw overflow(`granting ${amount} more`)
+      // Several nodes may take themselves for the one that grants a period. An initial grant counts once, and unlike
+      // `grantOnce`, this one opens no conflict about a second winner.
+      if (args['forRefill'] === true && edit.granted === 0n) return edit.create(amount)
+      if (args['forRefill'] === true) edit.adjust(amount)
       edit.account = { ...edit.account, granted: edit.account.granted + amount }
     }),
     /** Creates the budget with this amount. Does nothing if the budget exists. */
@@ -530,7 +569,6 @@ export const budget: CrdtType<BudgetState> = {
           ? `.${Math.floor(change.nowMs) + integerArgument(args, 'ttlMs', { min: 1, max: limits.ttlMs })}`
           : ''
         const id = `${reservationPrefix(change.origin)}${edit.account.next}${until}`
-        // `forTask` is not among the parameters, so only the node itself can pass it.
         edit.hold(id, amount, args['forTask'] !== true)
         return { id }
       }),
@@ -556,6 +594,7 @@ export const budget: CrdtType<BudgetState> = {
     revoke: accountOperation(['amount'], (edit, args) => {
       const amount = amountOf(args)
       edit.requireRights(amount)
+      if (args['forRefill'] === true) edit.adjust(-amount)
       edit.account = { ...edit.account, revoked: edit.account.revoked + amount }
     }),
     /** Sets the refill schedule. An amount of 0 removes it. */
