@@ -25,6 +25,8 @@ export type ScheduleSpec = ValueOf<typeof every>
 export interface Schedule extends Required<ScheduleSpec> {
   /** Among concurrently written schedules, the highest version wins. */
   readonly version: number
+  /** When the times were last changed, in wall-clock milliseconds. Earlier times are not run. */
+  readonly sinceMs?: number
   /** The task that is added for each run. */
   readonly task: Readonly<Record<string, Value>>
 }
@@ -39,9 +41,16 @@ export function latestSchedule(values: readonly (Value | undefined)[]): Schedule
 }
 
 function parseSchedule(value: Value | undefined): Schedule | undefined {
-  const { cron, timeZone, missed = 'last', version, task } = asFields(value)
+  const { cron, timeZone, missed = 'last', version, sinceMs, task } = asFields(value)
   if (typeof cron !== 'string' || typeof timeZone !== 'string' || typeof version !== 'number') return undefined
   const missedPolicy = missedOptions.find((option) => option === missed)
   if (missedPolicy === undefined || task === undefined || !isObject(task)) return undefined
-  return { cron, timeZone, missed: missedPolicy, version, task: task as Schedule['task'] }
+  return {
+    cron,
+    timeZone,
+    missed: missedPolicy,
+    version,
+    ...(typeof sinceMs === 'number' && { sinceMs }),
+    task: task as Schedule['task'],
+  }
 }

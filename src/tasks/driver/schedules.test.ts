@@ -137,6 +137,50 @@ test('[TA27] the worker with the highest version sets the schedule, and an opera
   expect(await next()).toBeUndefined()
 })
 
+/** Declares a version of the schedule, as a release does at its start. */
+function release(node: SkeinNode, version: number, cron: string): Promise<string> {
+  const { worker, report } = reportOf(node, version)
+  return worker.every(cron, { missed: 'all' }, report, 'sales')
+}
+
+const runsOf = async (node: SkeinNode) =>
+  Object.keys(await statesOf(node))
+    .flatMap((id) => id.split('/').slice(3))
+    .toSorted()
+
+test('[TA27] a changed schedule begins with its next time', async () => {
+  const fleet = fleetAt('2026-03-30T11:00Z')
+  const node = await fleet.open()
+  await release(node, 1, '0 9 * * *')
+  await pause(fleet, 1)
+  await expect.poll(() => runsOf(node)).toEqual(['2026-03-31T09:00Z'])
+  await release(node, 2, '0 10 * * *')
+  await release(node, 3, '0 10 * * *')
+  await pause(fleet, 1)
+  await expect.poll(() => runsOf(node)).toEqual(['2026-03-31T09:00Z', '2026-04-01T10:00Z'])
+})
+
+test('[TA27] a change adds the runs that the old schedule still owes, and none of the new one', async () => {
+  const fleet = fleetAt('2026-03-30T11:00Z')
+  const node = await fleet.open()
+  await release(node, 1, '0 9 * * *')
+  fleet.nowMs += 86_400_000
+  clock.passedMs += 86_400_000
+  await release(node, 2, '30 * * * *')
+  await dispatchersTicked()
+  expect(await runsOf(node)).toEqual(['2026-03-31T09:00Z'])
+})
+
+test('[TA27] a release that was rolled back learns that its schedule is not in force', async () => {
+  using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
+  const node = await fleetAt('2026-03-30T11:00Z').open()
+  await release(node, 2, '0 10 * * *')
+  await release(node, 1, '0 10 * * *')
+  expect(warn).not.toHaveBeenCalled()
+  await release(node, 1, '0 9 * * *')
+  expect(warn).toHaveBeenCalledWith(expect.stringContaining('0 10 * * *'), 'SkeinWarning', 'schedule_not_in_force')
+})
+
 test('[TA25] a schedule cannot be a workflow step', async () => {
   const { tasks } = (await fleetAt('2026-03-30T06:59:57Z').open()).space('fleet')
   const workflow = await tasks.begin('close/1', { input: 1 })
