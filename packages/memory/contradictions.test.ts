@@ -91,7 +91,7 @@ test('[M41] a new fact is compared with a bounded number of neighbours, however 
   await site.add(bob, ...Array.from({ length: 30 }, (_, at) => `Bob sent order ${at}`))
   await examined(site.node)
   expect(site.asked).toEqual([])
-  site.node.space(space, defineSpace({ version: 2, rules: [] }))
+  site.node.space(space, defineSpace({ version: 2, disable: [] }))
   await site.add(bob, oslo)
   await examined(site.node)
   expect(site.asked).toHaveLength(maxNeighbours)

@@ -59,19 +59,22 @@ export const ruleOperations = [
       'Creates a space, changes its definition, or both. What is left out stays as it is, and `[]` removes a list. The first write to a space also creates it.',
     permission: 'any',
     repeat: 'idempotent',
-    parameters: object({
-      space: string,
-      'rules?': listOf(rule),
-      'version?': {
-        ...integer,
-        minimum: 1,
-        description: 'The version of the definition, 1 by default. The highest version in the fleet is in force.',
-      },
-      ...ruleSetFields,
-      'schemas?': schemasByPrefix,
-      'dryRun?': { ...boolean, description: 'Only preview the change, whatever its version. The space must exist.' },
-      'agent?': authorship['agent?'],
-    }),
+    parameters: {
+      ...object({
+        space: string,
+        'rules?': listOf(rule),
+        'version?': {
+          ...integer,
+          minimum: 1,
+          description: 'The version of the definition, 1 by default. The highest version in the fleet is in force.',
+        },
+        ...ruleSetFields,
+        'schemas?': schemasByPrefix,
+        'dryRun?': { ...boolean, description: 'Only preview the change, whatever its version. The space must exist.' },
+        'agent?': authorship['agent?'],
+      }),
+      dependentSchemas: { version: { anyOf: [...ruleSetParts, 'schemas'].map((part) => ({ required: [part] })) } },
+    },
     response: object({
       created: boolean,
       ...ruledSpace,
