@@ -1,4 +1,5 @@
-const printed = new Set<string>()
+/** A test that plays many programs clears this. */
+export const printed: Set<string> = new Set()
 /** Bounds the memory of a program that opens many spaces. */
 const maxWarnings = 100
 
