@@ -12,7 +12,10 @@ export const memoryHealth: HealthChecks = {
     Promise.resolve({
       problems: [
         ...(memoriesIn(service)?.localModels ?? []).flatMap((model) => modelProblems(service, caller, model)),
-        ...spaces.flatMap((space) => indexProblems(service, caller, space)),
+        ...spaces.flatMap((space) => [
+          ...mismatchProblems(service, caller, space),
+          ...indexProblems(service, caller, space),
+        ]),
       ],
     }),
 }
@@ -48,6 +51,17 @@ function modelProblems(
   const { loadedBytes, totalBytes } = status.download
   const summary = `${service.nameOf(id)} is downloading its ${name}: ${sizeText(loadedBytes)} of ${sizeText(totalBytes)}`
   return [{ ...common, summary, detail: impact, remedy: 'Wait.', selfHealing: true }]
+}
+
+function mismatchProblems(service: Service, caller: Caller, space: string): readonly PluginProblem[] {
+  const replicated = service.node.replica.find(space)
+  const mismatch = replicated && memoriesIn(service)?.modelMismatch(replicated)
+  if (mismatch === undefined || !hasPermission(caller, 'read', space, memoryPrefix, true)) return []
+  const { own, ofSpace } = mismatch
+  const summary = `${service.nameOf(service.node.id)} has the embedding model ${own}, but ${space} is embedded with ${ofSpace}`
+  const detail = 'This node searches it by keyword only, and computes no embeddings for it.'
+  const remedy = `Give the node the model ${ofSpace}, or switch the space with \`skein memory embed --space ${space}\` on this node.`
+  return [{ kind: 'maintenance', page: ['memory'], space, summary, detail, remedy, selfHealing: false, count: 1 }]
 }
 
 function indexProblems(service: Service, caller: Caller, space: string): readonly PluginProblem[] {

@@ -14,7 +14,7 @@ import type { OpenOptions } from '../../../src/open/open.ts'
 import type { Transaction } from '../../../src/node/api/transaction.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
-import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
+import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 
 const nodes: SkeinNode[] = []
 afterEach(async () => {
@@ -130,11 +130,34 @@ test('embeddings replicate, and a node with another model reports the mismatch u
     fallbackReason:
       'space memory is embedded with synonyms, but this node has longer: run `skein memory embed` to switch the space',
   })
+  await using served = await serveNode(third)
+  const problems = async (): Promise<string> =>
+    JSON.stringify((await served.request('GET', '/v1/health')).body['problems'])
+  expect(await problems()).toContain('has the embedding model longer, but memory is embedded with synonyms')
   await memoriesOf(third).of(spaceOf(third)).switchModel()
+  expect(await problems()).not.toContain('embedding model')
   await expect.poll(async () => search(third, 'mail')).toEqual({ keys: [letters], by: ['keyword', 'semantic'] })
   await expect
     .poll(async () => (await search(first, 'mail')).fallbackReason)
     .toContain('with longer, but this node has synonyms')
+})
+
+test('switching to other weights under the same name recomputes all embeddings, even across a restart', async () => {
+  await using folder = await temporaryDir()
+  let weights: EmbeddingsOptions['embed'] & {} = embed
+  const start = () =>
+    open({ model: 'alias', embed: (...args) => weights(...args) }, { memory: false, dir: folder.path('data') })
+  const before = await start()
+  const [letters] = addAll(before, 'customers/bob', ['has a car', 'prefers letters']).toReversed()
+  await expect.poll(async () => (await search(before, 'mail')).keys[0]).toBe(letters)
+
+  const reversed = async (texts: readonly string[]) => (await embed(texts)).map((vector) => vector.toReversed())
+  weights = (texts) => (texts.includes('memory') ? reversed(texts) : Promise.reject(new Error('overloaded')))
+  await memoriesOf(before).of(spaceOf(before)).switchModel()
+  await before.close()
+  weights = reversed
+  const after = await start()
+  await expect.poll(async () => (await search(after, 'mail')).keys[0]).toBe(letters)
 })
 
 test('the embeddings that two nodes compute for one memory are no conflict', async () => {

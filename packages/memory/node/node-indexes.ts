@@ -12,7 +12,7 @@ import type { LocalModel } from './local-model.ts'
 import type { MemoryOptions } from './memory-options.ts'
 import type { ModelTasks } from './model-process.ts'
 import { deleteTexts } from './long-texts.ts'
-import { SpaceMemory, type MemorySearchResult, type MemorySearchOptions } from './space-index.ts'
+import { SpaceMemory, spaceModelOf, type MemorySearchResult, type MemorySearchOptions } from './space-index.ts'
 
 /**
  * Memory limit for the keyword indexes of all spaces together. If the fraction `heapShare` of the heap is smaller, that
@@ -113,6 +113,13 @@ export class Memories implements NodeHooks {
    */
   ifIndexed(space: Space | undefined): SpaceMemory | undefined {
     return space && this.#spaces.get(space)
+  }
+
+  /** Returns the embedding models of the space and of this node, if both have one and they differ. */
+  modelMismatch(space: Space): { readonly ofSpace: string; readonly own: string } | undefined {
+    const own = this.#embeddings?.model
+    const ofSpace = own && spaceModelOf(this.#node.handleOf(space))?.model
+    return own === undefined || ofSpace === undefined || own === ofSpace ? undefined : { ofSpace, own }
   }
 
   staged(write: StagedWrite): void {
