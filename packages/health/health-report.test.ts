@@ -281,6 +281,26 @@ test('an unhandled task is reported, unless a worker is waiting for tasks of its
   await worker.catch(() => undefined)
 })
 
+test('a compensation that no node can run is reported until its task is cancelled', async () => {
+  const { node, report } = await openService()
+  const rules = [{ rule: 'effect', receipt: 'receipt' }] as const
+  const space = node.space('shop', defineSpace({ rules }))
+  for (const receipt of ['re_1', 're_2']) await space.record('refund-9').set({ receipt }).durable
+  const [{ id = '', revision = '' } = {}] = await Array.fromAsync(node.conflicts.list())
+  await node.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund_back' } })
+  const clock = performance.now.bind(performance)
+  let aheadMs = 0
+  using _later = vi.spyOn(performance, 'now').mockImplementation(() => clock() + aheadMs)
+  const summariesLater = async (): Promise<readonly string[]> => {
+    aheadMs += 180_000
+    return (await report()).problems.map(({ summary }) => summary)
+  }
+  await expect.poll(summariesLater).toContain('No node runs the action refund_back')
+  const { tasks } = await space.tasks.list({ name: 'skein:action:refund_back' })
+  await space.tasks.decide(tasks[0]?.id ?? '', 'drop')
+  await expect.poll(summariesLater).not.toContain('No node runs the action refund_back')
+})
+
 test('lag is reported once its p99 has stayed above one second, but a burst of old changes is not', async () => {
   const { node, report } = await openService()
   const arrive = (lagMs: number, agoMs: number, count: number): void => {

@@ -173,6 +173,10 @@ test('a decision to compensate names the side to undo, and an action that this n
   expect((await decide({ side: 'nobody' })).body).toMatchObject({
     code: 'invalid_argument',
   })
+  expect((await decide({ action: 'bakc' })).body).toMatchObject({
+    code: 'invalid_argument',
+    detail: expect.stringContaining('no action bakc, only back') as string,
+  })
   expect((await decide({})).status).toBe(200)
   expect((await undone.promise).conflict.decisions.at(-1)?.choice).toEqual(choice)
 })

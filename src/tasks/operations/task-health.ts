@@ -1,5 +1,5 @@
 /** What tasks add to the health report. */
-import { isSystemTaskId } from '../../base/reserved-keys.ts'
+import { isSystemTaskId, systemTaskPrefix } from '../../base/reserved-keys.ts'
 import { countText, sentence } from '../../base/text/format.ts'
 import { hasPermission, type Caller } from '../../service/auth/authorize.ts'
 import { createProblem, type HealthChecks, type HealthFindings, type PluginProblem } from '../../service/health.ts'
@@ -55,18 +55,30 @@ async function postponedRepairs(service: Service, space: string): Promise<readon
   return [createProblem('tasks', texts, ['drift', space], { count, space })]
 }
 
-/** Reports tasks that no worker handles. */
+/** The start of the names of the tasks that run a conflict's compensating action. */
+const actionPrefix = `${systemTaskPrefix}action:`
+
+/** Reports tasks that no worker handles, and compensating actions that no node runs. */
 async function unhandledTasks(service: Service, space: string): Promise<NonNullable<HealthFindings['effects']>> {
   const all = (await (await existingTasksOf(service, space))?.untaken()) ?? []
   return all
-    .filter(({ name }) => !isSystemTaskId(`${name}/`))
+    .filter(({ name }) => name.startsWith(actionPrefix) || !isSystemTaskId(`${name}/`))
     .map(({ name, count, idleMs }) => {
-      const detail = `${countText(count, 'task')} in ${space} ${count === 1 ? 'is' : 'are'} waiting.`
-      const remedy = `Start the worker that defines ${name}, or correct the task name.`
-      const rest = { count, space, since: service.node.now() - idleMs }
+      const action = name.slice(actionPrefix.length)
+      const texts = name.startsWith(actionPrefix)
+        ? ([
+            `No node runs the action ${action}`,
+            `${countText(count, 'effect')} in ${space} should have been compensated, and ${count === 1 ? 'is' : 'are'} still in place.`,
+            `Start a node that has ${action} among its conflictActions. Or undo the effect yourself, and cancel its task ${name}.`,
+          ] as const)
+        : ([
+            `No worker handles ${name} tasks`,
+            `${countText(count, 'task')} in ${space} ${count === 1 ? 'is' : 'are'} waiting.`,
+            `Start the worker that defines ${name}, or correct the task name.`,
+          ] as const)
       return {
         symptom: { kind: 'unhandled_tasks', space, taskName: name },
-        problem: createProblem('tasks', [`No worker handles ${name} tasks`, detail, remedy], ['tasks'], rest),
+        problem: createProblem('tasks', texts, ['tasks'], { count, space, since: service.node.now() - idleMs }),
       }
     })
 }
