@@ -100,7 +100,7 @@ async function scriptedNode(respond: (operation: string) => readonly [status: nu
 test.each([
   ['set s k a=1', ''],
   ['budget grant s eur 5 --once', ''],
-  ['drift pause s all', ''],
+  ['drift pause s all --yes', ''],
   ['repair off', ''],
   [`conflicts ack ${'7'.repeat(32)}`, ''],
   ['memory add bob text', ''],

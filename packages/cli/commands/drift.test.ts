@@ -28,6 +28,42 @@ function commandRunner(node: string) {
   }
 }
 
+test('a pause or a resumption that would apply to nothing fails, and writes nothing', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'ann' }))
+  const ask = commandRunner(it.server.url)
+  const shop = it.node.space('shop')
+  await shop.tasks.add('refund/9', { input: 40, effect: {} })
+  for (const verb of ['pause', 'resume']) {
+    await expect(ask('drift', verb, 'shops', 'all')).rejects.toMatchObject({ code: 'not_found' })
+    await expect(ask('drift', verb, 'shop', 'refunds')).rejects.toThrow('Did you mean refund?')
+  }
+  expect([it.node.replica.find('shops'), shop.has('pause/refunds')]).toEqual([undefined, false])
+
+  for (const scope of ['refund', 'all'])
+    expect(await ask('drift', 'pause', 'shop', scope)).toMatchObject({ text: 'paused' })
+  expect(await ask('drift', 'resume', 'shop', 'refund')).toMatchObject({ ok: false })
+  expect(await shop.tasks.next(['refund'])).toBeUndefined()
+  expect(await ask('drift', 'resume', 'shop', 'all')).toMatchObject({ text: 'resumed' })
+  await ask('drift', 'pause', 'shop', 'mail', '--yes')
+  expect(await ask('drift', 'resume', 'shop', 'mail')).toMatchObject({ text: 'resumed' })
+})
+
+test('`tasks add --approve` makes an existing task wait, and fails if it comes too late', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'ann' }))
+  const add = (...words: string[]) => commandRunner(it.server.url)('tasks', 'add', 'shop', ...words)
+  const { tasks } = it.node.space('shop')
+  await add('refund/1', '40')
+  await add('refund/1', '40', '--approve')
+  expect(await tasks.next(['refund'])).toBeUndefined()
+  await tasks.decide('refund/1', 'yes')
+  await add('refund/1', '40', '--approve')
+
+  await tasks.begin('refund/2', { input: 40 })
+  await expect(add('refund/2', '40', '--approve')).rejects.toThrow('is running, so it does not await an approval')
+  await add('refund/daily', '--every', '0 9 * * *')
+  await expect(add('refund/daily', '--every', '0 9 * * *', '--approve')).rejects.toThrow('need for approval')
+})
+
 test('an operator lists differences with their reasons, and pauses repairs', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'ann' }))
   const space = it.node.space('cloud')
@@ -49,7 +85,7 @@ test('an operator lists differences with their reasons, and pauses repairs', asy
   const ask = commandRunner(it.server.url)
   space.record('want/machine/t-0').set({ size: 'large' })
   expect(await ask('drift', 'cloud')).toMatchObject({ ok: false, note: 'no reconciler has observed this space' })
-  await ask('drift', 'pause', 'cloud', 'machine', '--reason', 'incident 12')
+  await ask('drift', 'pause', 'cloud', 'machine', '--yes', '--reason', 'incident 12')
   const working = worker.work({ concurrency: 2, signal: stop.signal })
   const { text, ok, note } = await ask('drift', 'cloud', 'machine', '--now')
   expect(ok).toBe(false)

@@ -12,6 +12,8 @@ test('[TA29] a changed amount keeps the schedule, the command says when it appli
   await refill(1, '50000', '--every', '0 0 1 1 *', '--zone', 'Europe/Berlin')
   await refunds.spend(10, { waitMs: 20_000 })
 
+  const typo = await run(1, 'budget', 'refill', 'shop', 'refund', '1000')
+  expect([typo.code, typo.err]).toEqual([1, expect.stringContaining('Did you mean refunds?')])
   expect((await refill(1, '1000')).out).toContain('refills to 1000: refunds has 990 available')
   expect((await refunds.get()).value.refill).toEqual({ amount: 1_000, every: '0 0 1 1 *', timeZone: 'Europe/Berlin' })
   await expect.poll(async () => (await refunds.get()).value.changePendingUntil).toBeUndefined()

@@ -83,7 +83,7 @@ export const taskCommands: readonly Command[] = [
     name: 'tasks add',
     summary: 'add a task',
     description:
-      'ID is the task name and a key, such as review/40. INPUT is FIELD=VALUE pairs, as for `set`, or one value, which is parsed as JSON if possible, otherwise as text. Adding a task again with the same input has no effect.',
+      'ID is the task name and a key, such as review/40. INPUT is FIELD=VALUE pairs, as for `set`, or one value, which is parsed as JSON if possible, otherwise as text. Adding a task again with the same input has no effect, except that --exclusive and --approve apply to it.',
     args: [space, id, { name: 'INPUT', repeatable: true, optional: true }],
     options: {
       priority: { placeholder: 'NUMBER', help: 'From 0 (first) to 4 (last) (2).' },
@@ -141,6 +141,7 @@ export const taskCommands: readonly Command[] = [
         ...(after.length > 0 && { after }),
         ...parseTaskSettings(call),
       })
+      if (!response.added && call.has('approve') && !call.has('every')) await checkApproval(client, inSpace, task)
       const wait = call.text('wait')
       if (wait !== undefined) return awaitTaskResult(client, inSpace, task, parseDurationArgument(wait, 's'))
       return { data: response, text: response.added ? 'added' : 'already exists with the same input' }
@@ -310,6 +311,16 @@ function parseTaskSettings(call: Call) {
     ...(call.has('undo') && { undo: true }),
     ...(cron !== undefined && { every: { cron, timeZone, missed } }),
   }
+}
+
+/** Throws unless an existing task awaits an approval, or has got its answer. */
+async function checkApproval(client: Client, inSpace: string, task: string): Promise<void> {
+  const { escalation, decision, state } = await client.call('task', { space: inSpace, task })
+  if (escalation?.reason === 'approve' || decision?.choice === 'yes' || decision?.choice === 'no') return
+  throw new CommandRejectedError(
+    'idempotency_conflict',
+    `${task} already exists and is ${state}, so it does not await an approval`,
+  )
 }
 
 /** Waits up to `waitMs` for a task's result. Returns early if the task is escalated or cancelled. */
