@@ -996,8 +996,8 @@ test('two clients without an agent name are two agents', async () => {
 
 /** The members of the TypeScript client that Python lacks on purpose. */
 const onlyInTypeScript: Readonly<Record<string, readonly string[]>> = {
-  // A Python write returns when it is durable. The last two are internal.
-  client: ['pending', 'flush', 'waitForCapacity', 'connected', 'request'],
+  // A Python write returns when it is durable. The last four are internal.
+  client: ['pending', 'flush', 'waitForCapacity', 'connected', 'request', 'definedIn', 'spaceDeleted'],
   // These serve `skein export` and other commands.
   space: ['barrier', 'entryParts'],
   // Python has no Yjs.

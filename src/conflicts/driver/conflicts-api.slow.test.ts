@@ -493,7 +493,7 @@ test('[M9] invalid calls fail with their error codes', async () => {
   await expect(node.conflicts.list({ state: 'none' } as never).next()).rejects.toMatchObject({
     code: 'invalid_argument',
   })
-  rejects(() => node.space('s', defineSpace({ rules: [{ rule: 'claim' }] })), 'invalid_argument')
+  rejects(() => node.space('s', defineSpace({ rules: [{ rule: 'claim' }] })), 'rules_superseded')
   rejects(() => defineSpace({ version: 0 }), 'invalid_argument')
   rejects(() => defineSpace({ rule: [] } as never), 'invalid_argument')
   rejects(() => node.space('s', { rules: [{ rule: 'claim' }] } as never), 'invalid_argument')

@@ -514,7 +514,7 @@ test('[M7] rules are declared over HTTP, and an older version does not replace t
   expect(await put({ rules: [], version: 3, policies: [{ name: 'x', resolution: 'toss' }] })).toMatchObject({
     status: 400,
   })
-  expect(await put({ approvers: ['a'] })).toMatchObject({ status: 400 })
+  expect(await put({ approvers: ['a'] })).toMatchObject({ status: 409 })
   expect(await put({ rules })).toMatchObject({ status: 409, body: { details: { version: 2 } } })
   expect(await it.request('PUT', '/v1/spaces/plain')).toMatchObject({ status: 201, body: { rules: { version: 0 } } })
 })
