@@ -20,8 +20,9 @@ let mails = 0
 async function start(node: SkeinNode, count: number, waitMs = 0): Promise<number> {
   const { tasks } = node.space('shop')
   for (let started = 0; started < count; started++) {
-    await tasks.add(`mail/${++mails}`, { input: null })
-    if ((await tasks.next(['mail'], { id: `mail/${mails}`, waitMs })) === undefined) return started
+    const id = `mail/${++mails}`
+    await tasks.add(id, { input: null })
+    if ((await tasks.next(['mail'], { id, waitMs })) === undefined) return started
   }
   return count
 }
@@ -43,20 +44,21 @@ test('[TA28] every node that knows a lowered limit keeps it, even in a partition
   await limitOf(nodes[0]).set({ limit: 5 }).durable
   for (const node of nodes) await node.synced()
   fleet.partition()
-  let started = 0
-  for (const node of nodes) started += await start(node, 10)
-  expect(started).toBeLessThanOrEqual(5)
+  const started = await Promise.all(nodes.map((node) => start(node, 6, 3_000)))
+  expect(started.reduce((sum, count) => sum + count)).toBeLessThanOrEqual(5)
   fleet.heal()
 })
 
 test('[TA28] a node does not reuse the rights of expired attempts beyond a lowered limit', async () => {
   const fleet = newFleet()
   const node = await fleet.open()
-  await limitOf(node).set({ limit: 6, perMs: 1_000 }).durable
-  expect(await start(node, 6)).toBe(6)
+  await limitOf(node).set({ limit: 3, perMs }).durable
+  expect(await start(node, 2)).toBe(2)
+  await limitOf(node).set({ perMs: 1_000 }).durable
+  expect(await start(node, 1)).toBe(1)
   await limitOf(node).set({ limit: 2, perMs }).durable
   fleet.nowMs += 1_000
-  expect(await start(node, 6)).toBe(2)
+  expect(await start(node, 1)).toBe(0)
 })
 
 test('[TA28] a limit of 0 starts nothing, and raising it again starts what it allows', async () => {
