@@ -173,3 +173,16 @@ test('a copy that goes on spending keeps the rights, so the budget is not oversp
   expect(fleet.state.spent).toBeGreaterThan(90)
   expect(fleet.state.overspent).toBeLessThan(5)
 })
+
+test.each([0, 1])(
+  'host %i can spend the last of a budget, because the idle host does not ask for its share back',
+  (at) => {
+    const fleet = new Spenders(100)
+    fleet.requestRights(1, 'money', 0)
+    fleet.advanceMs(1_000)
+    expect([fleet.rightsOf(0), fleet.rightsOf(1)]).toEqual([50, 50])
+    expect(fleet.trySpend(at, 100)).toBe(false)
+    fleet.advanceMs(1_000)
+    expect(fleet.trySpend(at, 100)).toBe(true)
+  },
+)

@@ -90,6 +90,8 @@ interface OwnBudget {
   /** True if this node has neither written to the budget nor requested rights in it since the node started. */
   isUnused: boolean
   lastRequest?: RebalancePlan
+  /** The peer whose request this node served last, and when, in monotonic milliseconds. */
+  lastServed?: { readonly node: NodeId; readonly atMs: number }
   /** A rejected spend, and the members that were dialled for their rights. */
   awaitsLink?: { readonly needed: number; readonly members: readonly NodeId[] } | undefined
 }
@@ -284,8 +286,11 @@ export class BudgetRights implements Protocol<RightsRequest> {
       const { origin } = this.#replica
       const replicas = context.replicaSets.of(space)
       const isOnDemand = this.#isDiskless && replicas.some(({ node }) => !context.isDiskless(node))
-      const lastRequest = this.#own.get(id)?.lastRequest
-      const mayAsk = (writer: NodeId): boolean => links.peer(names.memberOf(writer))?.spaces?.has(space.id) === true
+      const { lastRequest, lastServed } = this.#own.get(id) ?? {}
+      // If this node asked for its share back as soon as it had given it, the peer could never spend the last of a budget.
+      const spared = needed === 0 && nowMs < (lastServed?.atMs ?? 0) + requestIntervalMs ? lastServed?.node : undefined
+      const mayAsk = (writer: NodeId): boolean =>
+        names.memberOf(writer) !== spared && links.peer(names.memberOf(writer))?.spaces?.has(space.id) === true
       const plan = rightsToRequest(space, key, {
         me: origin,
         needed,
@@ -355,8 +360,9 @@ export class BudgetRights implements Protocol<RightsRequest> {
     const own = this.#requests.get(`${space.id} ${request.key}`)
     const hasPriority =
       own !== undefined && nowMs < own.againMs + requestIntervalMs && nodeOf(this.#replica.origin) < from
-    if (transferRights(this.#replica, space, request, hasPriority ? own.level : 0, wallMs) > 0)
-      this.#nextTransferAt.set(id, nowMs + transferIntervalMs)
+    if (transferRights(this.#replica, space, request, hasPriority ? own.level : 0, wallMs) === 0) return
+    this.#nextTransferAt.set(id, nowMs + transferIntervalMs)
+    this.#track(space, request.key).lastServed = { node: from, atMs: nowMs }
   }
 
   /**
