@@ -96,6 +96,7 @@ test('[TA28] a worker that changes its limit must raise its version, and an olde
 test('[TA28] a limit that 0.11 has stored cannot be told from an edited one until a worker confirms it', async () => {
   using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
   const node = await newFleet().open()
+  await release(node, 0, 20)
   await limitOf(node).set({ limit: 30, perMs, version: 1 }).durable
   await release(node, 1, 10)
   expect(warn).toHaveBeenCalledOnce()
