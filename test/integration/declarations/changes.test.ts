@@ -262,7 +262,12 @@ async function callsIn(name: string): Promise<State> {
 const { refill: _refill, rate: _rate, schedule: _schedule, ...definitionOnly } = everything
 const walks = Object.entries(cases).flatMap(([setting, each], at) => {
   const isShort = !isFullSize && setting !== each.part && each.part in definitionOnly
-  return sized<readonly Way[]>([ways[(at + firstSeed) % ways.length] as Way], ways).map((way) => ({ setting, way, isShort, ...each }))
+  return sized<readonly Way[]>([ways[(at + firstSeed) % ways.length] as Way], ways).map((way) => ({
+    setting,
+    way,
+    isShort,
+    ...each,
+  }))
 })
 
 async function createSpaces(names: readonly string[], declared: readonly Declared[]): Promise<void> {
