@@ -291,7 +291,7 @@ test('spaces last-write-wins adds and removes items, and the rules can still be 
   expect(note).toBe('the last write wins in: prefix cache/')
   await writeFile(folder.path('rules.json'), JSON.stringify(data))
   await skein('spaces', 'rules', 's', folder.path('rules.json'), '--version', '1')
-  expect((await skein('spaces', 'rules', 's')).note).toBe(`version: 1\n${note}`)
+  expect((await skein('spaces', 'rules', 's')).note).toBe(note)
 })
 
 test('spaces rules reports what the rules flag, and needs --yes if they hold entries', async () => {
@@ -308,7 +308,7 @@ test('spaces rules reports what the rules flag, and needs --yes if they hold ent
   expect(unconfirmed.ok).toBe(false)
   expect(node.conflicts.rules('s').version).toBe(0)
   expect((await declare('--yes')).text).toMatch(/\n1 rule of version 1 in s$/)
-  expect((await skein('spaces', 'rules', 's')).note).toBe('version: 1\ndisabled default rules: text')
+  expect((await skein('spaces', 'rules', 's')).note).toBe('disabled default rules: text')
   expect((await skein('spaces', 'rules', 'new', file)).text).toBe('1 rule of version 1 in new')
 })
 

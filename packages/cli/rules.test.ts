@@ -83,7 +83,7 @@ test('the output of --json can be fed back: as it is, edited, and to roll back',
   const { rules } = await openLab()
   const { data: saved, note } = await rules()
   expect(note).toBe(
-    'version: 1\napprovers: ada\npolicy first come: {"resolution":"keep-first","rules":["bound"]}\ndue: high after 1 min',
+    'approvers: ada\npolicy first come: {"resolution":"keep-first","rules":["bound"]}\ndue: high after 1 min',
   )
   expect((await rules(saved)).text).toBe('nothing to change: lab has version 1')
   await rules({ ...(saved as object), approvers: ['ada', 'bob'], disable: ['text'], lastWriteWins: ['at'] }, '--yes')

@@ -515,6 +515,8 @@ test('[M7] rules are declared over HTTP, and an older version does not replace t
     status: 400,
   })
   expect(await put({ approvers: ['a'] })).toMatchObject({ status: 409 })
-  expect(await put({ rules })).toMatchObject({ status: 409, body: { details: { version: 2 } } })
+  // All that the older version declares is still in force.
+  expect(await put({ rules })).toMatchObject({ status: 200, body: { changes: [], rules: { version: 2 } } })
+  expect(await put({ rules: [] })).toMatchObject({ status: 409, body: { details: { version: 2 } } })
   expect(await it.request('PUT', '/v1/spaces/plain')).toMatchObject({ status: 201, body: { rules: { version: 0 } } })
 })
