@@ -1,7 +1,6 @@
 /** The conflicts API of a remote node. It mirrors that of an embedded node. */
 import { SkeinError, type Value } from '@skein/core/base'
 import { checkOptions, checkSince, decodeValue, rejectUndefinedFields } from '@skein/core/primitives'
-import { checkDefinition } from '@skein/core/handles'
 import type { ActionStatus, StatsOptions } from '@skein/core/conflicts/node'
 import type { CallInput, CallName, ResponseOf } from '@skein/core/plugin'
 import type {
@@ -29,7 +28,7 @@ import type {
   SnoozeOptions,
   WithdrawOptions,
 } from '@skein/core'
-import { invalidOption, rejectCallback } from '@skein/core/handles'
+import { checkDefinition, invalidOption, rejectCallback } from '@skein/core/handles'
 import type { CallOptions } from './remote-handles.ts'
 import { call, pages } from './typed-requests.ts'
 import { checkJson } from './check-json.ts'

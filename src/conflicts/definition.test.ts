@@ -165,7 +165,7 @@ describe('[M153] many rules', () => {
   test('are refused while a member runs an older release', async () => {
     await using node = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
     await using _peer = await openNode({ memory: true, join: node.status().addresses })
-    const member = () => node.machine.membership.members().next().value
+    const member = () => [...node.machine.membership.members()][0]
     await expect.poll(() => member()?.release).toBeTruthy()
     node.space('same', defineSpace({ rules: many(65) }))
     Object.assign(member() ?? {}, { release: '0.10.2' })

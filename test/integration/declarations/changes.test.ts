@@ -8,7 +8,7 @@
 import { writeFile } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { afterAll, expect, test, vi } from 'vitest'
-import { z } from 'zod'
+import type { z } from 'zod'
 import { toErrorReport } from '../../../packages/cli/command.ts'
 import { Client } from '../../../packages/cli/http-client.ts'
 import { connect } from '../../../packages/client/index.ts'
@@ -30,7 +30,7 @@ import { serveNode, temporaryDir } from '../../support/service/http/server.test-
 import { cases, data, everything, type Declared } from './cases.test-kit.ts'
 
 const warnings: string[] = []
-vi.spyOn(process, 'emitWarning').mockImplementation((message) => void warnings.push(String(message)))
+vi.spyOn(process, 'emitWarning').mockImplementation((message) => void warnings.push(message as string))
 // The walks mostly wait for the timers of refills and schedules.
 vi.setConfig({ maxConcurrency: 20 })
 
@@ -116,7 +116,7 @@ async function runProgram(name: string, { refill, rate, schedule, ...parts }: De
     })(++mails)
   if (schedule === undefined) return
   const { cron, ...options } = schedule as { readonly cron: string }
-  await worker.every(cron, options, worker.task(`report-${name}`, { version, run: (_: string) => null }), 'sales')
+  await worker.every(cron, options, worker.task(`report-${name}`, { version, run: (topic: string) => topic }), 'sales')
 }
 
 async function skein(...words: readonly unknown[]): Promise<void> {

@@ -84,8 +84,9 @@ const ruleSets: readonly ((version: number) => RuleSet)[] = [
 ]
 
 export function ruleSetOf(version: number): RuleSet {
-  if (version >= firstConstraintVersion) return constraintSetOf(version)
-  return (ruleSets[version % ruleSets.length] as (typeof ruleSets)[number])(version)
+  const declare = version >= firstConstraintVersion ? constraintSetOf : ruleSets[version % ruleSets.length]
+  // Each set replaces all parts, as if it had `[]` for those that it leaves out.
+  return { ...(declare as (typeof ruleSets)[number])(version), kept: {} }
 }
 
 /** The rules under which a hot field must reach a target, a policy that decides, or a resolver. */
