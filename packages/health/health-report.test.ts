@@ -286,8 +286,8 @@ test('a compensation that no node can run is reported until its task is cancelle
   const rules = [{ rule: 'effect', receipt: 'receipt' }] as const
   const space = node.space('shop', defineSpace({ rules }))
   for (const receipt of ['re_1', 're_2']) await space.record('refund-9').set({ receipt }).durable
-  const [{ id = '', revision = '' } = {}] = await Array.fromAsync(node.conflicts.list())
-  await node.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund_back' } })
+  for (const { id, revision } of await Array.fromAsync(node.conflicts.list()))
+    await node.conflicts.resolve(id, { revision, choice: { kind: 'compensate', action: 'refund_back' } })
   const clock = performance.now.bind(performance)
   let aheadMs = 0
   using _later = vi.spyOn(performance, 'now').mockImplementation(() => clock() + aheadMs)

@@ -320,6 +320,7 @@ async function checkApproval(client: Client, inSpace: string, task: string): Pro
   throw new CommandRejectedError(
     'idempotency_conflict',
     `${task} already exists and is ${state}, so it does not await an approval`,
+    'To require an approval, add the task under another key.',
   )
 }
 

@@ -116,7 +116,7 @@ test("[TA29] an operator's grants and revocations outlast a change, and stopping
   expect(budget.get().value).toMatchObject({ available: 110, refill: { timeZone: 'Europe/Berlin' } })
   await budget.refill({ amount: 0 }).durable
   expect(await drain(budget)).toBe(0)
-  expect(() => budget.refill({ amount: 200 })).toThrow('every must be given')
+  expect(() => budget.refill({ amount: 200 })).toThrow('every must be a cron expression')
   await budget.refill({ amount: 200, every, timeZone: 'Europe/Berlin' }).durable
   await applied(ann)
   expect(await drain(budget)).toBe(210)
