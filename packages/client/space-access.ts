@@ -84,10 +84,10 @@ export interface DefinitionState {
   /** Why the node has rejected the definition. The calls of the handles fail with this error. */
   rejection: SkeinError | undefined
   /** The generation of the space in which a node has last confirmed the definition. */
-  generation: Generation | undefined
+  generation: SpaceGeneration | undefined
 }
 
-export interface Generation {
+export interface SpaceGeneration {
   readonly number: number
   isDeleted: boolean
 }

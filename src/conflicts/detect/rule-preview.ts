@@ -9,7 +9,6 @@ import type { Space } from '../../replica/space.ts'
 import { definitionChange, type DefinitionChange } from '../definition.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
-import type { PolicyStep } from '../resolve/escalation-policy.ts'
 import { keysOf } from '../rules/finding.ts'
 import type { RuleSet } from '../rule-set.ts'
 import { watches } from '../rules/rule-interface.ts'
@@ -45,6 +44,9 @@ export interface DefinitionPreview extends Omit<ValueOf<typeof definitionPreview
   readonly changes: readonly DefinitionChange[]
 }
 
+/** Returns the name of the policy that would act on a conflict. */
+type PolicyOf = (conflict: DerivedConflict) => string | undefined
+
 const noRows: RowReader = { get: () => undefined }
 
 /** Builds the indexes of the invariants in memory. The caller passes every entry to `visit`, then runs `finish`. */
@@ -52,16 +54,16 @@ export class RulePreview {
   readonly #space: Space
   readonly #index: ConflictIndex
   readonly #rules: RuleSet
-  readonly #stepOf: (conflict: DerivedConflict) => PolicyStep
+  readonly #policyOf: PolicyOf
   readonly #indexes = new Map<IndexDefinition, SecondaryIndex>()
   readonly #invariants: Invariants
   readonly #subjects = new Map<string, Subject>()
 
-  constructor(space: Space, index: ConflictIndex, rules: RuleSet, stepOf: (conflict: DerivedConflict) => PolicyStep) {
+  constructor(space: Space, index: ConflictIndex, rules: RuleSet, policyOf: PolicyOf) {
     this.#space = space
     this.#index = index
     this.#rules = rules
-    this.#stepOf = stepOf
+    this.#policyOf = policyOf
     this.#invariants = new Invariants(
       space,
       rules.rules,
@@ -106,10 +108,9 @@ export class RulePreview {
     let ended = 0
     for (const [id, subject] of this.#subjects) {
       const { conflict } = evaluator.evaluate(subject)
-      const step = conflict && this.#stepOf(conflict)
+      const policy = conflict && this.#policyOf(conflict)
       if (conflict === undefined && this.#index.open(id) !== undefined) ended++
-      if (step !== undefined && step.kind !== 'nothing')
-        byPolicy.getOrInsert(step.policy, []).push(conflict?.keys ?? none)
+      if (policy !== undefined) byPolicy.getOrInsert(policy, []).push(conflict?.keys ?? none)
       for (const reason of conflict?.reasons ?? none) {
         const ofRule = keys.get(reason.rule.name)
         for (const key of reason.heldKeys ?? keysOf([reason])) {
