@@ -313,7 +313,7 @@ test('spaces rules reports what the rules flag, and needs --yes if they hold ent
   const file = folder.path('rules.json')
   await writeFile(file, JSON.stringify({ rules: [{ rule: 'unique', field: 'email', hold: true }], disable: ['text'] }))
   const declare = (...words: string[]) => skein('spaces', 'rules', 's', file, ...words)
-  expect((await declare('--dry-run')).text).toMatch(/^rule unique flags 2 entries, and holds \d$/)
+  expect((await declare('--dry-run')).text).toMatch(/^rule unique flags 2 entries, and holds \d$/m)
   const unconfirmed = await declare()
   expect(unconfirmed.text).toContain('--yes would declare')
   expect(unconfirmed.ok).toBe(false)

@@ -351,8 +351,8 @@ test('preview counts what rules would flag or hold, changes nothing, and agrees 
     ],
   })
   const { root } = space.status()
-  const impacts = await node.conflicts.preview('s', definition)
-  expect(impacts.filter(({ flagged }) => flagged > 0)).toEqual([
+  const { impact } = await node.conflicts.preview('s', definition)
+  expect(impact.filter(({ flagged }) => flagged > 0)).toEqual([
     { rule: 'unique', flagged: 2, held: 2 },
     { rule: 'bound', flagged: 1, held: 0 },
     { rule: 'exclusive', flagged: 1, held: 1 },
@@ -493,7 +493,7 @@ test('[M9] invalid calls fail with their error codes', async () => {
   await expect(node.conflicts.list({ state: 'none' } as never).next()).rejects.toMatchObject({
     code: 'invalid_argument',
   })
-  rejects(() => node.space('s', defineSpace({ rules: [{ rule: 'claim' }] })), 'invalid_argument')
+  rejects(() => node.space('s', defineSpace({ rules: [{ rule: 'claim' }] })), 'rules_superseded')
   rejects(() => defineSpace({ version: 0 }), 'invalid_argument')
   rejects(() => defineSpace({ rule: [] } as never), 'invalid_argument')
   rejects(() => node.space('s', { rules: [{ rule: 'claim' }] } as never), 'invalid_argument')

@@ -173,6 +173,10 @@ test('a decision to compensate names the side to undo, and an action that this n
   expect((await decide({ side: 'nobody' })).body).toMatchObject({
     code: 'invalid_argument',
   })
+  expect((await decide({ action: 'bakc' })).body).toMatchObject({
+    code: 'invalid_argument',
+    detail: expect.stringContaining('no action bakc, only back') as string,
+  })
   expect((await decide({})).status).toBe(200)
   expect((await undone.promise).conflict.decisions.at(-1)?.choice).toEqual(choice)
 })
@@ -459,7 +463,7 @@ test('a declaration reports the entries that its rules flag, and a dry run decla
   const put = (body: object, name = 's') => it.request('PUT', `/v1/spaces/${name}`, { body })
   const options = { disable: ['text'], lastWriteWins: ['updatedAt'] } as const
   const declaration = { rules: [{ rule: 'unique', field: 'email', hold: true }], ...options } as const
-  const impact = await node.conflicts.preview('s', defineSpace(declaration))
+  const { impact } = await node.conflicts.preview('s', defineSpace(declaration))
   expect(impact[0]).toMatchObject({ rule: 'unique', flagged: 2 })
   expect((await put({ ...declaration, dryRun: true })).body).toMatchObject({ impact, rules: { version: 0 } })
   expect(await put({ ...declaration, dryRun: true }, 'nowhere')).toMatchObject({ status: 404 })
@@ -510,7 +514,9 @@ test('[M7] rules are declared over HTTP, and an older version does not replace t
   expect(await put({ rules: [], version: 3, policies: [{ name: 'x', resolution: 'toss' }] })).toMatchObject({
     status: 400,
   })
-  expect(await put({ approvers: ['a'] })).toMatchObject({ status: 400 })
-  expect(await put({ rules })).toMatchObject({ status: 409, body: { details: { version: 2 } } })
+  expect(await put({ approvers: ['a'] })).toMatchObject({ status: 409 })
+  // All that the older version declares is still in force.
+  expect(await put({ rules })).toMatchObject({ status: 200, body: { changes: [], rules: { version: 2 } } })
+  expect(await put({ rules: [] })).toMatchObject({ status: 409, body: { details: { version: 2 } } })
   expect(await it.request('PUT', '/v1/spaces/plain')).toMatchObject({ status: 201, body: { rules: { version: 0 } } })
 })
