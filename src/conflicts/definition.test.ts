@@ -64,7 +64,20 @@ describe('[M150] a declaration that leaves parts out', () => {
       'known',
     ])
     expect(site.failures).toEqual([])
-    expect(() => declare(site, 2, { rules: [effect] })).toThrow('differs in rules (unique) and rules (effect)')
+    expect(() => declare(site, 1, { rules: [effect] })).toThrow('differs in rules (unique) and rules (effect)')
+  })
+
+  test.each([1, 5])('takes effect after another program has declared other parts under version %i', (version) => {
+    const [, site] = twoSites()
+    declare(site, version, { approvers: ['ada'] })
+    expect(declare(site, 1, { rules: [unique] })).toBe('declared')
+    site.restart()
+    expect(declare(site, 2, { rules: [unique, effect], approvers: ['ada'] })).toBe('declared')
+    expect([inForce(site), site.failures]).toEqual([{ rules: ['unique', 'effect'], approvers: ['ada'] }, []])
+    // Neither part can be taken back by what came before.
+    expect(declare(site, 1, { rules: [unique] })).toBe('older')
+    expect(() => declare(site, Math.max(version, 2), { approvers: [] })).toThrow('differs in approvers (ada)')
+    expect(inForce(site)).toEqual({ rules: ['unique', 'effect'], approvers: ['ada'] })
   })
 
   test.each([1, 2])('removes nothing that its node had not received (version %i)', (version) => {

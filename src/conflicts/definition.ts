@@ -18,6 +18,7 @@ import {
   ruleNamesOf,
   ruleSetOptionsOf,
   ruleSetParts,
+  versionOf,
   withPartsOf,
   type RuleSet,
   type RuleSetPart,
@@ -55,8 +56,8 @@ export interface DefinitionPlan {
 
 /**
  * Reports whether a declared set must be stored. That is not so if all that it declares is in force, under its version or a
- * higher one. Throws `rules_superseded` if it would change something without a higher version. Accepting that would let
- * two programs replace each other's rules forever.
+ * higher one. Throws `rules_superseded` if it would change a part without a higher version than that part has. Accepting
+ * that would let two programs replace each other's rules forever. Programs that declare different parts count apart.
  */
 export function isNewRuleSet(
   { name: space, generation }: Pick<Space, 'name' | 'generation'>,
@@ -64,9 +65,11 @@ export function isNewRuleSet(
   declared: RuleSet,
 ): boolean {
   if (declared.version > current.version) return true
-  const differences = changesBy(declared, current).map(({ part, name }) => `${part} (${name})`)
-  if (differences.length === 0) return false
-  const { version } = current
+  const isOlder = (part: RuleSetPart): boolean => versionOf(current, part) < declared.version
+  const refused = changesBy(declared, current).filter(({ part }) => !isOlder(part as RuleSetPart))
+  if (refused.length === 0) return ruleSetParts.some((part) => !(part in declared.kept) && isOlder(part))
+  const version = Math.max(...refused.map(({ part }) => versionOf(current, part as RuleSetPart)))
+  const differences = refused.map(({ part, name }) => `${part} (${name})`)
   const message = `version ${declared.version} of the definition of ${space} is not in force: the space has version ${version}, which differs in ${listText(differences)}. To replace that, increase the version to ${version + 1}`
   throw new SkeinError('rules_superseded', message, { space, version, generation })
 }
