@@ -122,12 +122,22 @@ test("[TA29] an operator's grants and revocations outlast a change, and stopping
   expect(await drain(budget)).toBe(210)
 })
 
+test("[TA29] an operator's grant that comes before the period's own adds to it", async () => {
+  const ann = await fleetWith().open()
+  await ann.space('shop').transact((tx) => {
+    tx.budget('refunds').refill({ amount: 1_000, every })
+    tx.budget('refunds').grant(70)
+  }).durable
+  await applied(ann)
+  expect(await drain(refunds(ann))).toBe(1_070)
+})
+
 test('[TA29] a period that 0.11 has granted follows a changed amount, and is left alone until then', async () => {
   const ann = await fleetWith().open()
   // 0.11 uses a plain grant for a period, as for what an operator adds.
   await ann.space('shop').transact((tx) => {
     tx.budget('refunds').refill({ amount: 1_000, every })
-    tx.budget('refunds').grant(1_050)
+    tx.budget(current).grant(1_050)
   }).durable
   await refunds(ann).refill({ amount: 1_000, every }).durable
   await applied(ann)

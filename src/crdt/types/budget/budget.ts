@@ -541,6 +541,8 @@ export const budget: CrdtType<BudgetState> = {
       // `grantOnce`, this one opens no conflict about a second winner.
       if (args['forRefill'] === true && edit.granted === 0n) return edit.create(amount)
       if (args['forRefill'] === true) edit.adjust(amount)
+      // An operator's grant that comes before the refill's must not pass for it.
+      else if (args['refillAmount'] !== undefined && edit.granted === 0n) edit.adjust(0)
       edit.account = { ...edit.account, granted: edit.account.granted + amount }
     }),
     /** Creates the budget with this amount. Does nothing if the budget exists. */
