@@ -181,6 +181,18 @@ test('[TA27] a release that was rolled back learns that its schedule is not in f
   expect(warn).toHaveBeenCalledWith(expect.stringContaining('0 10 * * *'), 'SkeinWarning', 'schedule_not_in_force')
 })
 
+test.each([{ spend: { budget: 'reports', amount: 5 } }, { priority: 0 }, { attempts: 1 }])(
+  '[TA27] a schedule takes %j only under a higher version',
+  async (setting) => {
+    const { tasks } = (await fleetAt('2026-03-30T11:00Z').open()).space('fleet')
+    const schedule = { input: 1, every: { cron: '0 9 * * *' } }
+    await tasks.add('report/every', schedule)
+    await expect(tasks.add('report/every', { ...schedule, ...setting })).rejects.toThrow("increase the task's version")
+    const changed = { ...schedule, ...setting, version: 2 }
+    expect([await tasks.add('report/every', changed), await tasks.add('report/every', changed)]).toEqual([true, false])
+  },
+)
+
 test('[TA25] a schedule cannot be a workflow step', async () => {
   const { tasks } = (await fleetAt('2026-03-30T06:59:57Z').open()).space('fleet')
   const workflow = await tasks.begin('close/1', { input: 1 })
