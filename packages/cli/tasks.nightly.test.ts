@@ -132,7 +132,9 @@ test('an effect with an unknown outcome shows its guarantee and the commands tha
     'Next:',
     expect.stringMatching(/refund\/o-9 done RECEIPT {2}if the provider has it: The receipt is recorded/),
     expect.stringMatching(/refund\/o-9 repeat {8}if the provider does not have it: The call is repeated/),
-    expect.stringMatching(/refund\/o-9 drop {10}if it is no longer needed/),
+    expect.stringMatching(
+      /refund\/o-9 drop {10}if the provider does not have it: The task is cancelled, and its amount is freed/,
+    ),
     '',
   ])
   const release = ['tasks', 'release', 'shop', 'refund/o-9', '--from', here] as const

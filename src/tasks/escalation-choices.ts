@@ -5,7 +5,7 @@
 import type { Value } from '../base/encoding/value.ts'
 import { jsonValue, object, string, boolean, integer, type ValueOf } from '../base/schema.ts'
 import { repairApprovalPrompt } from './drift/repair-approval.ts'
-import { receiptsOf, type Escalation, type EscalationReason } from './task-state.ts'
+import { createdResources, type Escalation, type EscalationReason } from './task-state.ts'
 import type { Task } from './task-record.ts'
 
 export const taskDecisionOption = object({
@@ -75,8 +75,14 @@ export function decisionOptionsOf(escalation: Escalation, task: Task): readonly 
       }
     }
     if (choice === 'repeat') return { choice, ...repeatOption(task) }
+    if (reason === 'unknown' && choice === 'drop' && settings.spend !== undefined)
+      return {
+        choice,
+        when: 'The provider does not have it',
+        effect: 'The task is cancelled, and its amount is freed.',
+      }
     if (reason === 'duplicate_effect' && choice.startsWith('undo ')) {
-      const [receipt, others] = [choice.slice(5), receiptsOf(task).filter((other) => `undo ${other}` !== choice)]
+      const [receipt, others] = [choice.slice(5), createdResources(task).filter((other) => `undo ${other}` !== choice)]
       const effect = `A worker undoes ${receipt} at the provider.`
       return { choice, when: `Only ${others.join(' and ')} should stay`, effect, isExternal: true }
     }
@@ -87,8 +93,8 @@ export function decisionOptionsOf(escalation: Escalation, task: Task): readonly 
     const isExternal = compensates || (isEffect && (choice === 'yes' || choice === 'retry'))
     return { choice, ...standard, effect, ...(isExternal && { isExternal }) }
   })
-  const best = recommended(reason, task)
-  return best === undefined ? candidates : recommendFirst(candidates, ({ choice }) => choice.startsWith(best))
+  const best = recommended(escalation, task)
+  return best === undefined ? candidates : recommendFirst(candidates, ({ choice }) => choice === best)
 }
 
 function repeatOption({ settings: { effect } }: Task): Omit<TaskDecisionOption, 'choice'> {
@@ -111,14 +117,13 @@ function repeatOption({ settings: { effect } }: Task): Omit<TaskDecisionOption, 
  * Returns the decision to recommend: one that is safe whatever has happened at the provider. Returns undefined if there
  * is none, as for most approvals and free-form questions.
  */
-function recommended(reason: EscalationReason, task: Task): string | undefined {
+function recommended({ reason, options }: Escalation, task: Task): string | undefined {
   const { effect } = task.settings
   if (reason === 'unknown')
     return effect?.visibilityDelayMs !== undefined && effect.idempotencyWindowMs === undefined ? 'repeat' : undefined
   if (reason === 'approve')
     return repairApprovalPrompt({ input: task.inputs[0], context: task.settings.context })?.harmless
-  if (reason !== 'duplicate_effect') return undefined
-  return `undo ${receiptsOf(task).at(-1) ?? ''}`
+  return reason === 'duplicate_effect' ? options.findLast((choice) => choice.startsWith('undo ')) : undefined
 }
 
 function recommendFirst(

@@ -1,6 +1,6 @@
 /** The entry point `@skein/core/tasks`: the model of tasks and its presentation. It runs in browsers. */
 export { rendezvousRank } from '../base/rendezvous.ts'
-export type { Undo } from './decisions.ts'
+export type { Undo } from './compensation.ts'
 export {
   difference,
   driftClasses,

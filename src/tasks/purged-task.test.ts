@@ -216,7 +216,7 @@ test('[PU14] a workflow whose queued effect outlives the purge does not start af
   await space.tasks.finish('draft/1', (await space.tasks.begin('draft/1', { input: null }))!.attempt, { result: 1 })
   await space.tasks.add('pay/1', { input: null, effect: {} }, asStep)
   const keys = ['order/1', 'draft/1'].map(keyOfTask)
-  await expect(space.purge({ keys })).rejects.toThrow('order/1 has requested an effect')
+  await expect(space.purge({ keys })).rejects.toThrow('order/1 has not finished')
   await space.purge({ keys }, { force: true })
   expect((await space.tasks.list()).tasks).toMatchObject([
     { id: 'draft/1', state: 'done' },
@@ -225,13 +225,15 @@ test('[PU14] a workflow whose queued effect outlives the purge does not start af
   ])
 })
 
-test('[PU13] a workflow is deleted together with its queued effect', async () => {
+test('[PU13] a workflow keeps its state, and its queued effect is deleted', async () => {
   await using node = await openNode({ memory: true })
   const space = node.space('shop')
   const { attempt = '' } = (await space.tasks.begin('order/1', { input: null })) ?? {}
   await space.tasks.add('pay/1', { input: null, effect: {} }, { for: { id: 'order/1', attempt } })
-  await space.purge({ prefixes: [taskPrefix] })
-  expect((await space.tasks.list()).tasks).toEqual([])
+  await space.purge({ prefixes: [taskPrefix] }, { force: true })
+  expect((await space.tasks.list()).tasks).toMatchObject([
+    { id: 'order/1', state: 'escalated', steps: ['purged/steps'] },
+  ])
 })
 
 /** Starts `order/1`, whose step `child/1` refunds the parcel. */
@@ -274,7 +276,7 @@ test('[PU14] undoing a finished workflow compensates the effect below a purged s
 
 test('[PU14] a step that is itself a waiting workflow is purged only by force, which escalates it', async () => {
   await using shop = await openShopWithNestedWorkflow('child')
-  await expect(shop.space.purge(keyOfTask('child/1'))).rejects.toThrow('child/1 has requested an effect')
+  await expect(shop.space.purge(keyOfTask('child/1'))).rejects.toThrow('child/1 has not finished')
   await shop.space.purge(keyOfTask('child/1'), { force: true })
   await shop.reaches('child/1', 'escalated')
   await shop.space.tasks.decide('order/1', 'drop')
@@ -295,7 +297,7 @@ test('[PU13] an effect does not keep the id of a workflow that is gone', async (
   await using shop = await openShopWithNestedWorkflow()
   await shop.space.withOnly({ agent: 'ann', allowReserved: true }).delete(keyOfTask('child/1'))
   await shop.space.purge(refundKey)
-  expect(shop.space.record(refundKey).get().value?.['for']).toEqual({ '*': true })
+  expect(Object.keys(shop.space.record(refundKey).get().value?.['for'] ?? {})).toEqual(['*'])
   // A compensation that has outlived its workflow must not pass over the effect.
   await expect(shop.space.tasks.compensate('refund/11', 'child/1')).rejects.toThrow('by hand')
 })

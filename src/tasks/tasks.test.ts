@@ -11,7 +11,9 @@ import {
   renewAttempt,
 } from './task-transitions.ts'
 import type { StartedAttempt, TaskEntry } from './task-transitions.ts'
-import { addStep, decideTask, compensateLate, compensateStep } from './decisions.ts'
+import { compensateLate, compensateStep } from './compensation.ts'
+import { decideTask } from './decisions.ts'
+import { addStep } from './requests.ts'
 import { Settlement } from './dispatcher/charges-and-compensation.ts'
 import type { DispatcherHost, EntryHandles } from './dispatcher/input-output.ts'
 import { finishAttempt, takenTask } from './worker-requests.ts'
@@ -637,7 +639,7 @@ test('a late compensation yields to a concurrent retry, whose resource is wanted
   const concurrent = [{ value: { path: ['decision'], value: [{ choice: 'retry', fence: 1, by: 'bob', at: 0 }] } }]
   const mergedChoice = (): string | undefined => parseTask({ value: entry.value, concurrent })?.decision?.choice
   expect(mergedChoice()).toBe('undo')
-  expect(compensateLate(entry, { agent: 'node', nowMs: 1 })).toBe(true)
+  compensateLate(entry, { agent: 'node', nowMs: 1 })
   expect(mergedChoice()).toBe('retry')
 })
 
@@ -834,20 +836,19 @@ test('[TA12] a cancelled question can be asked again, even if its task needs app
   expect(phaseOf(entry.task)).toMatchObject({ kind: 'escalated', escalation: { reason: 'ask' } })
 })
 
-test('[WF8] an undo that runs after a partition also removes what the other side created under the same name', () => {
+test('[WF8] an undo that ends after the other side of a partition has recreated the name leaves that copy in doubt', () => {
   const entry = new Entry()
-  addTask(entry, { input: 1, undo: true, effect: { idempotencyWindowMs: 1 } })
+  addTask(entry, { input: 1, undo: true, effect: { idempotencyWindowMs: Number.MAX_SAFE_INTEGER } })
   const first = entry.begin()
   endAttempt(entry, first, { kind: 'done', at: 1, result: 1, receipt: 'label' })
   decideTask(entry, 'undo', eve)
-  const anew = { start: [{ by: 'bob', at: 2 }], end: [{ kind: 'done', at: 3, result: 1, receipt: 'label' }] }
+  const anew = { start: [{ by: 'bob', at: 2, round: 1 }], end: [{ kind: 'done', at: 6, result: 1, receipt: 'label' }] }
   entry.set({ attempts: { '2999-bob': anew } })
   expect(phaseOf(entry.task).kind).toBe('done')
   const undo = entry.other(`.skein/task/job:undo/1/${first}`)
   const again = beginAttempt(undo, { ...eve, nowMs: 4, unique: 'a' })?.attempt.id ?? ''
-  endAttempt(undo, again, { kind: 'done', at: 5, result: null })
-  expect(phaseOf(entry.task).kind).toBe('cancelled')
-  expect(entry.task.attempts.map(({ isRemoved }) => isRemoved)).toEqual([true, true])
+  finishAttempt(undo, again, { result: null }, { ...eve, nowMs: 5 })
+  expect(phaseOf(entry.task)).toMatchObject({ kind: 'escalated', escalation: { reason: 'unknown' } })
 })
 
 test('[WF4] a workflow compensates only the steps that it added itself', () => {

@@ -36,6 +36,7 @@ const states: Readonly<Record<TaskResponse['state'], readonly [Shape, string]>> 
 
 const escalationLabels: Readonly<Record<string, string>> = {
   duplicate_effect: 'Possible duplicate',
+  compensated: 'Taken back while in use',
   unknown: 'Outcome unknown',
   approve: 'Awaiting approval',
   ask: 'Awaiting an answer',

@@ -5,13 +5,12 @@ import type { Role } from './undo-agent.ts'
 
 export const inputPath: Path = pathOf(['input'])
 export const decisionPath: Path = pathOf(['decision'])
-const notBeforePath: Path = pathOf(['notBefore'])
 
 export class TaskHistory {
   #isAdded = false
   #isCancelledByUndo = false
   #hasInputOfOthers = false
-  /** Another agent has added or retried the task after an undo had cancelled it, or has reopened it as a step. */
+  /** Another agent has added or retried the task after an undo had cancelled it. */
   isRevived = false
 
   /** The task is the request of the agent alone: no other has added it concurrently, or has revived it. */
@@ -27,7 +26,7 @@ export class TaskHistory {
     if (role === 'damage') this.#isAdded ||= input?.supersedes.length === 0
     if (role === 'other') {
       this.#hasInputOfOthers ||= input !== undefined
-      this.isRevived ||= decision !== undefined && (this.#isCancelledByUndo || written(notBeforePath) !== undefined)
+      this.isRevived ||= decision !== undefined && this.#isCancelledByUndo
     }
     if (decision !== undefined) this.#isCancelledByUndo = role === 'repair'
   }

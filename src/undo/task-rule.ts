@@ -5,33 +5,26 @@
  * | The task | Undo | Listed as | Command |
  * | --- | --- | --- | --- |
  * | the agent's own, which awaits an attempt, an approval or an answer | cancelled | | |
- * | … that another worker runs, that has steps, or whose effect only a person can verify | stays | `task_active` | `cancel` |
+ * | … whose effect may have happened, and that is or becomes escalated for that | as above, or stays | `task_in_doubt` | `show` |
+ * | … that another worker runs, or that has steps | stays | `task_active` | `cancel` |
  * | … that is done | stays | | |
- * | another's, which the agent finished or answered | stays | `task_finished` | `decide … reopen` |
+ * | another's, which the agent finished or answered | stays | `task_finished` | `decide … reopen`, or `show` for an effect with an `undo` |
  * | … which it cancelled | stays | `task_decided` | `retry` |
  * | … which it approved or retried | stays | `task_decided` | `cancel`, or `undo` once it is done |
  * | … which it postponed, or failed until no attempt was left | stays | `task_delayed` | `retry` |
  * | … which it changed in another way, such as its settings | stays | `unsupported` | `show` |
  *
- * A workflow adds its steps under the name of its worker, but their outcomes belong to whoever added the workflow. So these
- * rows come first:
+ * A workflow adds its steps under the name of its worker, but their outcomes belong to whoever added the workflow. A replay
+ * could repeat writes, or meet effects that were sent with other inputs, so these are only shown, as `task_no_replay`:
  *
- * | The task | Undo | Listed as | Command |
- * | --- | --- | --- | --- |
- * | a step that the agent added to another's workflow, and that is done, has steps, or was rejected by it | stays | `task_step` | `decide … reopen` |
- * | … that another worker runs | stays | `task_step` | `show` |
- * | a step that follows a listed or reopened one, whose result may be in its input | stays | `task_step` | `decide … reopen` |
- * | a workflow that has ended with a listed or reopened step, or waits for one | stays | `task_replay` | `decide … reopen`, or `retry` if it was rejected |
- * | an effect that was sent with an input that the agent chose, or that follows a listed step | stays | `task_no_replay` | `show` |
- * | a task that would be reopened, and whose attempt by another worker has written entries | stays | `task_no_replay` | `show` |
- * | a task that would be reopened, and that was purged, or has a step that was | stays | `task_no_replay` | `show` |
- * | a task that would be reopened in the same workflow as one of these three | stays | `task_no_replay` | `show` |
- * | another's workflow with a step that the agent wrote, and that was purged or deleted | stays | `task_no_replay` | `show` |
- * | a task that the agent wrote, and of which a purge has left only the state | stays | `task_no_replay` | `show` |
+ * - a step of another's workflow that the agent finished or rejected, or that has begun with the agent's input;
+ * - the workflows above such a step, and a workflow of another that the agent finished;
+ * - a purged or deleted task that the agent wrote, and its workflow.
  */
-import { canAwaitRequest } from '../tasks/decisions.ts'
+import { canBeUndone } from '../tasks/compensation.ts'
+import { canBeReopened } from '../tasks/decisions.ts'
 import type { Attempt, Task } from '../tasks/task-record.ts'
-import { awaitsRequest, phaseOf, successfulAttempts } from '../tasks/task-state.ts'
+import { phaseOf, successfulAttempts } from '../tasks/task-state.ts'
 import type { UndoCause } from './report.ts'
 
 export type TaskCommand = 'cancel' | 'retry' | 'reopen' | 'undo' | 'show'
@@ -50,62 +43,27 @@ export interface TaskDamage {
 
 const leave: TaskPlan = { kind: 'leave' }
 const list = (cause: UndoCause, command: TaskCommand): TaskPlan => ({ kind: 'list', cause, command })
+const noReplay = list('task_no_replay', 'show')
 
 export function planOwnTask(task: Task, { attempts }: TaskDamage): TaskPlan {
   if (!canStillAct(task)) return leave
   const phase = phaseOf(task)
   const isRunByOther = phase.kind === 'running' && !attempts.includes(phase.attempt)
-  const isInDoubt = phase.kind === 'escalated' && phase.escalation.reason === 'unknown'
+  if (phase.kind === 'escalated' && phase.escalation.reason === 'unknown') return list('task_in_doubt', 'show')
   // Cancelling a workflow compensates its steps.
-  return isRunByOther || isInDoubt || task.steps.length > 0 ? list('task_active', 'cancel') : { kind: 'cancel' }
+  return isRunByOther || task.steps.length > 0 ? list('task_active', 'cancel') : { kind: 'cancel' }
 }
 
-/** Plans a step that the agent has added to the workflow of another. It has chosen the input, so it need not have run it. */
-export function planStep(task: Task, damage: TaskDamage): TaskPlan {
+/** Plans a step of another's workflow. If the agent has added it, it has chosen the input, so it need not have run it. */
+export function planStep(task: Task, damage: TaskDamage, isOwn: boolean): TaskPlan {
   const phase = phaseOf(task)
-  if (task.settings.ask !== undefined && phase.kind === 'done')
-    return damage.hasDecided ? list('task_step', 'reopen') : leave
-  if (!canAwaitRequest(task)) {
-    // Reopened, an effect would be sent to the provider with the agent's input.
-    const successes = successfulAttempts(task)
-    if (isSentEffect(task) && successes.length > 0) return list('task_no_replay', 'show')
-    return successes.some((each) => damage.attempts.includes(each))
-      ? list('task_step', 'show')
-      : planOwnTask(task, damage)
-  }
   // A step that was compensated runs again by itself.
   if (phase.kind === 'cancelled')
-    return damage.hasDecided && phase.decision.choice !== 'undo' ? list('task_step', 'reopen') : leave
-  if (phase.kind === 'running' && planOwnTask(task, damage).kind === 'list') return list('task_step', 'show')
-  return phase.kind === 'done' || task.steps.length > 0 ? list('task_step', 'reopen') : planOwnTask(task, damage)
-}
-
-/** Reports whether a step is an effect that may have happened, and so stays bound to its input. */
-export function isSentEffect(step: Task): boolean {
-  return step.settings.effect !== undefined && step.attempts.length > 0 && phaseOf(step).kind !== 'cancelled'
-}
-
-/** Reports whether a workflow has begun an attempt since this step was reopened, and has not asked for it again. */
-export function hasDroppedStep({ attempts }: Task, step: Task): boolean {
-  return awaitsRequest(step) && (attempts.at(-1)?.at ?? 0) > (step.decision?.at ?? Infinity)
-}
-
-/** Returns the command for a step whose input may have been computed from a rejected outcome. */
-export function derivedStepCommand(step: Task): TaskCommand | undefined {
-  const { kind } = phaseOf(step)
-  // A step that several workflows share has an input on which they agree.
-  if (kind === 'cancelled' || step.for.length > 1 || !canAwaitRequest(step) || awaitsRequest(step)) return undefined
-  return kind === 'running' ? 'show' : 'reopen'
-}
-
-/** Returns the command that replays a workflow, unless it will be replayed anyway once the outcome of this step is rejected. */
-export function replayCommand(workflow: Task, stepId: string): TaskCommand | undefined {
-  const phase = phaseOf(workflow)
-  const last = workflow.attempts.at(-1)
-  if (phase.kind === 'done' || (phase.kind === 'open' && phase.blockedBy === stepId)) return 'reopen'
-  const isRejected = phase.kind === 'cancelled' && last?.end?.kind === 'failed' && phase.decision.by === last.by
-  if (!isRejected) return undefined
-  return canAwaitRequest(workflow) ? 'reopen' : 'retry'
+    return damage.hasDecided && phase.decision.choice !== 'undo' && !phase.decision.isAutomatic ? noReplay : leave
+  if (phase.kind === 'done' && task.settings.ask !== undefined) return damage.hasDecided ? noReplay : leave
+  const plan = isOwn ? planOwnTask(task, damage) : planTaskOfOthers(task, damage)
+  if (isOwn) return plan.kind === 'cancel' ? plan : noReplay
+  return plan.kind === 'list' && plan.cause === 'task_finished' ? noReplay : plan
 }
 
 export function planTaskOfOthers(task: Task, { hasDecided, hasChanged, attempts }: TaskDamage): TaskPlan {
@@ -113,8 +71,9 @@ export function planTaskOfOthers(task: Task, { hasDecided, hasChanged, attempts 
   if (phase.kind === 'done') {
     const successes = successfulAttempts(task)
     const isFinished = successes.length === 0 ? hasDecided : successes.every((each) => attempts.includes(each))
-    if (isFinished) return list('task_finished', 'reopen')
-    if (hasDecided) return list('task_decided', task.settings.undo === true || task.steps.length > 0 ? 'undo' : 'show')
+    if (isFinished && (task.steps.length > 0 || task.isPurged)) return noReplay
+    if (isFinished) return list('task_finished', canBeReopened(task) ? 'reopen' : 'show')
+    if (hasDecided) return list('task_decided', canBeUndone(task) ? 'undo' : 'show')
   }
   if (hasDecided && phase.kind === 'cancelled') return list('task_decided', 'retry')
   if (hasDecided) return list('task_decided', canStillAct(task) ? 'cancel' : 'show')

@@ -218,7 +218,7 @@ export const taskCommands: readonly Command[] = [
     name: 'tasks decide',
     summary: 'decide an escalated task',
     description:
-      '`tasks show` prints the reason for the escalation and the available choices. For a task that is done, the choice `reopen` rejects its result or answer, so that it is run or asked again. A reopened step runs when its workflow is replayed, so reopen that too if it is done or waits for the step.',
+      '`tasks show` prints the reason for the escalation and the available choices. For a task that is done, the choice `reopen` rejects its result or answer, so that it is run or asked again. An effect that has an undo cannot be reopened.',
     args: [space, id, { name: 'CHOICE', repeatable: true }],
     options: reasonOption,
     examples: ['skein tasks decide fleet review/43 retry', 'skein tasks decide shop refund/o-9 done re_51'],
@@ -235,16 +235,25 @@ export const taskCommands: readonly Command[] = [
   {
     name: 'tasks cancel',
     summary: 'cancel a task, by deciding `drop`',
+    description:
+      'An effect that may have happened is escalated if it has a cost or an undo, and its amount stays reserved. Check the provider, and answer with `tasks decide`.',
     args: [space, id],
     options: reasonOption,
     examples: ['skein tasks cancel fleet review/43 --reason "the pull request was closed"'],
-    run: (call) => decideEscalation(call, 'drop', { summary: `cancelled ${call.args[1]}` }),
+    run: async (call) => {
+      const [inSpace = '', task = ''] = call.args
+      const { escalation, spend } = await call.client().call('task', { space: inSpace, task })
+      if (escalation?.reason !== 'unknown' || spend === undefined)
+        return decideEscalation(call, 'drop', { summary: `cancelled ${task}` })
+      const text = `${task} may have happened, so its amount stays reserved. If the provider does not have it, free the amount with: skein tasks decide ${inSpace} ${task} drop`
+      return { data: { decided: false }, text, ok: false }
+    },
   },
   {
     name: 'tasks undo',
     summary: 'compensate a completed task',
     description:
-      'Applies only to tasks that were added with an undo, and to workflows, whose steps are compensated in reverse order.',
+      'Applies only to tasks that were added with an undo, and to workflows, whose steps are compensated in reverse order. It is refused for a step of a workflow that has not finished, which would run it again.',
     args: [space, id],
     options: reasonOption,
     examples: ['skein tasks undo shop refund/o-9 --reason "the wrong customer"'],

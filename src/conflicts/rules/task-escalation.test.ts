@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { addTask, beginAttempt, endAttempt, loseAttempt, type TaskEntry } from '../../tasks/task-transitions.ts'
-import { decideTask, compensateStep } from '../../tasks/decisions.ts'
+import { compensateStep } from '../../tasks/compensation.ts'
+import { decideTask } from '../../tasks/decisions.ts'
 import { phaseOf } from '../../tasks/task-state.ts'
 import { parseTask } from '../../tasks/task-record.ts'
 import { record } from '../../crdt/types/record.ts'

@@ -11,7 +11,7 @@ import type { Entry } from '../../crdt/change-set.ts'
 import { cite, type Reason } from './finding.ts'
 import { record } from '../../crdt/types/record.ts'
 import { parseTask, type Task } from '../../tasks/task-record.ts'
-import { phaseOf, type Escalation } from '../../tasks/task-state.ts'
+import { brokenRequests, phaseOf, type Escalation } from '../../tasks/task-state.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { isObject, type Value } from '../../base/encoding/value.ts'
@@ -88,11 +88,11 @@ export function mayEscalate(path: Path, value: Uint8Array | undefined, cells: Ce
   return !isObject(end) || end['kind'] !== 'done'
 }
 
-function evidencePaths({ attempts }: Task, { reason, options, fence }: Escalation): readonly Path[] {
+function evidencePaths(task: Task, { reason, options, fence }: Escalation): readonly Path[] {
   // Decide whether to show the task's attempts. For an escalation about conflicting inputs, they matter only if an
   // attempt has already completed. The escalation offers the option `keep` in exactly that situation.
   const isAboutWork = reason !== 'input' || options.includes('keep')
-  const tried = isAboutWork ? attempts.filter((attempt) => attempt.fence <= fence) : none
+  const tried = isAboutWork ? task.attempts.filter((attempt) => attempt.fence <= fence) : none
   const ends = tried.slice(-limits.conflictWrites).flatMap(({ id, end, isLost }) => {
     const last = end !== undefined ? 'end' : isLost ? 'lost' : 'start'
     return [last, 'requestsEscalation', 'kept', 'undone'].map((name) => pathOf(['attempts', id, name]))
@@ -100,5 +100,6 @@ function evidencePaths({ attempts }: Task, { reason, options, fence }: Escalatio
   // Show the write of the task's input if the escalation is about the input, or if there are no attempts to show. Also
   // show it for an approval, because the input's author counts as the requester of the approval.
   const isAboutInput = reason === 'input' || reason === 'approve' || ends.length === 0
-  return [...(isAboutInput ? [inputPath] : none), ...ends, decisionPath]
+  const requests = brokenRequests(task).map(({ caller, stamp }) => pathOf(['for', caller, stamp, 'requested']))
+  return [...(isAboutInput ? [inputPath] : none), ...ends, ...requests, decisionPath]
 }

@@ -9,8 +9,15 @@
 import type { TaskEntry } from '../task-transitions.ts'
 import { isBudgetExceeded } from '../../crdt/types/budget/budget.ts'
 import type { EntryHandles, TransactionHandles } from './input-output.ts'
-import { phaseOf, resourceIdOf, createdResources } from '../task-state.ts'
-import { hasMatchingReservation, parseTask, type Attempt, type Task } from '../task-record.ts'
+import { phaseOf, createdResources } from '../task-state.ts'
+import {
+  hasMatchingReservation,
+  hasUnknownOutcome,
+  parseTask,
+  resourceIdOf,
+  type Attempt,
+  type Task,
+} from '../task-record.ts'
 import type { Spend } from '../task-spec.ts'
 
 /**
@@ -45,7 +52,8 @@ function adjustmentsFor(task: Task, node: string): readonly Adjustment[] {
   const paid = attempts
     .filter((attempt) => attempt.paid !== undefined)
     .toSorted((a, b) => Number(a.isRemoved) - Number(b.isRemoved))
-  for (const attempt of paid.slice(billable)) add('return', attempt)
+  // An effect that was paid for may be in doubt again, after it was reopened.
+  for (const attempt of paid.slice(billable)) if (isOver || !hasUnknownOutcome(attempt)) add('return', attempt)
   let missing = billable - paid.length
   for (const attempt of attempts.toReversed()) {
     if (attempt.reserved === undefined || attempt.isSettled) continue
@@ -56,7 +64,8 @@ function adjustmentsFor(task: Task, node: string): readonly Adjustment[] {
   }
   const creators = attempts.filter((attempt) => {
     const isOpen = attempt.reserved !== undefined && !attempt.isSettled
-    return attempt.end?.kind === 'done' && attempt.payer !== undefined && attempt.paid === undefined && !isOpen
+    const hasActed = attempt.end?.kind === 'done' || (kind === 'done' && hasUnknownOutcome(attempt))
+    return hasActed && attempt.payer !== undefined && attempt.paid === undefined && !isOpen
   })
   for (const attempt of creators.slice(0, Math.max(0, missing))) add('pay', attempt)
   return adjustments

@@ -136,3 +136,16 @@ test('a step that an operator kept is not undone once the dropped compensation h
   await aDayLater()
   expect(await tasks.get(label.id)).toMatchObject({ state: 'done' })
 })
+
+test('[TA19] an effect that was undone is kept like one that stands, so that its idempotency key is not reused', async () => {
+  const host = await open(new MemoryNetwork(), 'memory:a')
+  const { tasks } = host.node.space('shop')
+  await tasks.add('refund/9', { input: 9, effect: {}, undo: true })
+  await finish(host, 'refund/9', 're_1')
+  await tasks.decide('refund/9', 'undo')
+  await finish(host, 'report/9')
+  host.aheadMs = 40 * dayMs
+  await aDayLater()
+  await expect.poll(() => ((clock.passedMs += 61_000), isKnown(host))).toBe(false)
+  expect(await isKnown(host, 'refund/9')).toBe(true)
+})

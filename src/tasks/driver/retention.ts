@@ -3,7 +3,7 @@ import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { record } from '../../crdt/types/record.ts'
 import type { StoredEntry } from '../../replica/entries/entry.ts'
 import { readTask } from '../task-transitions.ts'
-import { phaseOf } from '../task-state.ts'
+import { hasFinished, receiptsOf } from '../task-state.ts'
 import type { Task } from '../task-record.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import { openTaskEntry } from '../dispatcher/open-task-record.ts'
@@ -12,7 +12,8 @@ import { keyOfTask } from '../../base/reserved-keys.ts'
 const dayMs = 86_400_000
 /**
  * The retention of tasks with a receipt. It is long because the receipt is the only proof that an effect happened:
- * without it, adding the same task again would repeat the effect.
+ * without it, adding the same task again would repeat the effect. If the effect was undone, it would reuse the
+ * idempotency key of the removed resource.
  */
 const receiptRetentionMs = 10 * 365 * dayMs
 const deleteBatchSize = 100
@@ -32,13 +33,12 @@ export function isPastRetention(
   retentionMs: number,
   nowMs: number,
 ): boolean {
-  if (!isTaskOver(task)) return false
+  if (!hasFinished(task)) return false
   let writtenMs = 0
   for (const [, siblings] of entry.cells(record.id).all()) {
     for (const { time } of siblings) writtenMs = Math.max(writtenMs, timeToMs(time))
   }
-  const phase = phaseOf(task)
-  const hasReceipt = phase.kind === 'done' && phase.receipt !== undefined
+  const hasReceipt = receiptsOf(task).length > 0 || task.decision?.receipt !== undefined
   return writtenMs + Math.max(retentionMs, hasReceipt ? receiptRetentionMs : 0) + dayMs * rank < nowMs
 }
 
@@ -70,8 +70,4 @@ export async function deleteExpiredTasks(
       }
     }).durable
   }
-}
-
-export function isTaskOver(task: Task): boolean {
-  return ['done', 'cancelled'].includes(phaseOf(task).kind)
 }

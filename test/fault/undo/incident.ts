@@ -116,14 +116,15 @@ class Incident {
     await this.#judge('combining, and undoing again', await this.#undoCompletely())
     const last = await this.#undo(0)
     for (const { command: [noun, verb = '', , id = '', choice] = [] } of last.review)
-      if (noun === 'tasks') await this.#space(0).tasks.decide(id, choice ?? (verb === 'cancel' ? 'drop' : verb))
+      if (noun === 'tasks' && verb !== 'show')
+        await this.#space(0).tasks.decide(id, choice ?? (verb === 'cancel' ? 'drop' : verb))
     this.#violations.push(
       ...(await this.#worker.audit(this.#space(0), last)),
-      ...(await this.#workflows.audit(this.#space(0))),
+      ...(await this.#workflows.audit(this.#space(0), last)),
       ...(await this.#fixed.audit(this.#space(0))),
     )
-    for (const { key } of (await this.#undo(0)).review.filter(({ command }) => command?.[0] === 'tasks'))
-      this.#violations.push(`${key} is still listed after its command`)
+    for (const { key, command: [noun, verb] = [] } of (await this.#undo(0)).review)
+      if (noun === 'tasks' && verb !== 'show') this.#violations.push(`${key} is still listed after its command`)
     const goodCalls = this.#good.reduce((sum, { calls }) => sum + calls, 0)
     return { violations: this.#violations, counts: verdict.counts, goodCalls }
   }

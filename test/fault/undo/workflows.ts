@@ -1,9 +1,11 @@
 /**
- * The rogue as the worker of honest workflows. The promise: once the commands in the undo's list have been run, a good
- * worker ends each workflow with the result that it would have had without the rogue.
+ * The rogue as the worker of honest workflows. The promise: the undo lists each workflow that a good worker does not end
+ * with the result that it would have had without the rogue.
  */
 import { createWorker, RejectedError } from '../../../packages/worker/index.ts'
 import type { Prng } from '../../../src/base/prng.ts'
+import { keyOfTask } from '../../../src/base/reserved-keys.ts'
+import type { UndoReport } from '../../../src/index.ts'
 import type { AnySpace } from './ledger.ts'
 
 interface Parcel {
@@ -78,15 +80,15 @@ export class HonestWorkflows {
   }
 
   /** Runs a good worker, and answers the questions. Returns the violations. */
-  async audit(space: AnySpace): Promise<string[]> {
+  async audit(space: AnySpace, { review }: UndoReport): Promise<string[]> {
     const violations: string[] = []
     await working(define(space.as({ agent: 'good-worker' }), false), async () => {
       for (const parcel of this.#parcels) {
         if (parcel.asks && (await awaitQuestion(space, parcel))) await space.tasks.decide(questionOf(parcel), 'yes')
         const { result, summary } = (await space.tasks.get(`return/${parcel.id}`, { waitMs })) ?? {}
-        if (result !== parcel.amount - fee)
+        if (result !== parcel.amount - fee && !review.some(({ key }) => key === keyOfTask(`return/${parcel.id}`)))
           violations.push(
-            `the workflow of ${JSON.stringify(parcel)} has returned ${JSON.stringify(result)}: ${summary}`,
+            `the workflow of ${JSON.stringify(parcel)} is not listed, and has returned ${JSON.stringify(result)}: ${summary}`,
           )
       }
     })

@@ -51,15 +51,15 @@ export const taskFaults: readonly Fault[] = [
   {
     name: 'tasks: an attempt on the other side of a partition is forgotten',
     file: 'src/tasks/task-state.ts',
-    find: 'if (successes.length > 0) return mayHaveDuplicateEffect(task, successes)',
-    replace: 'if (successes.length > 0) return false',
+    find: 'if (mayHaveDuplicateEffect(task, successes)) return true',
+    replace: '',
     sim: { seeds: 100, work: 'tasks' },
   },
   {
     name: 'tasks: an effect that both sides of a partition paid for stays charged twice',
     file: 'src/tasks/dispatcher/budget-charges.ts',
-    find: "  for (const attempt of paid.slice(billable)) add('return', attempt)",
-    replace: '',
+    find: 'of paid.slice(billable))',
+    replace: 'of paid.slice(Infinity))',
     sim: { seeds: 100, work: 'tasks' },
   },
   {
@@ -176,9 +176,9 @@ export const taskFaults: readonly Fault[] = [
   },
   {
     name: 'attempts: a step that one side of a partition compensated stays done on the other',
-    file: 'src/tasks/decisions.ts',
-    find: 'if (isEscalated || (!isCompensated && !isLate)) return false',
-    replace: 'if (task.attempts.length > 0) return false',
+    file: 'src/tasks/compensation.ts',
+    find: 'const { decision, requests } = task',
+    replace: 'if (task.attempts.length > 0) return\n  const { decision, requests } = task',
     tests: ['src/tasks/driver/partition.test.ts'],
   },
   {
@@ -197,7 +197,7 @@ export const taskFaults: readonly Fault[] = [
   },
   {
     name: 'effects: a decision also covers attempts that a later verification cleared up',
-    file: 'src/tasks/decisions.ts',
+    file: 'src/tasks/task-state.ts',
     find: 'const open = [...running, ...inDoubtAttempts(task)]',
     replace: "const open = [...running, ...attempts.filter(({ end }) => end?.kind === 'unknown')]",
     tests,
@@ -227,8 +227,8 @@ export const taskFaults: readonly Fault[] = [
   {
     name: 'effects: an attempt on the other side of a partition is forgotten',
     file: 'src/tasks/task-state.ts',
-    find: 'if (successes.length > 0) return mayHaveDuplicateEffect(task, successes)',
-    replace: 'if (successes.length > 0) return false',
+    find: 'if (mayHaveDuplicateEffect(task, successes)) return true',
+    replace: '',
     crash: { job: 'tasks:3', case: 'neither-sent/none' },
   },
   {

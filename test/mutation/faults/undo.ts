@@ -49,7 +49,7 @@ export const undoFaults: readonly Fault[] = [
   {
     name: "undo: the steps of another's workflow pass for the agent's own tasks",
     file: 'src/undo/driver/undo-tasks.ts',
-    find: 'task.for.length > 0 && this.#servesOthers(id)',
+    find: 'hasOutcome && this.#servesOthers(id)',
     replace: 'false',
     tests,
   },
