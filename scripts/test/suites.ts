@@ -87,6 +87,12 @@ export const suites: Readonly<Record<string, Suite>> = {
     file: 'test/fault/undo/run.ts',
     explore: (seed) => [`--seeds 16 --seed ${seed}`],
   },
+  workflows: {
+    purpose: "workflows that share effects are cancelled, undone and purged: the provider's ledger holds no surprise",
+    minutes: 15,
+    file: 'test/simulation/workflows/run.ts',
+    explore: (seed) => [`--seeds 20 --seed ${seed}`],
+  },
   abuse: {
     purpose: 'one token attacks a node while other agents use it',
     minutes: 3,

@@ -5,6 +5,7 @@
 import type { Fault } from './fault.ts'
 import { antiEntropyFaults } from './faults/anti-entropy.ts'
 import { gossipFaults } from './faults/gossip.ts'
+import { compensationFaults } from './faults/compensation.ts'
 import { conflictFaults } from './faults/conflicts.ts'
 import { keyFaults } from './faults/keys.ts'
 import { nodeFaults } from './faults/node.ts'
@@ -342,6 +343,7 @@ export const faults: readonly Fault[] = [
   ...resolutionFaults,
   ...meaningFaults,
   ...taskFaults,
+  ...compensationFaults,
   ...undoFaults,
   ...replicaFaults,
   ...antiEntropyFaults,
