@@ -227,6 +227,50 @@ test('[WF4] a shared step is compensated although the workflow that was cancelle
   expect(await state()).toBe('cancelled')
 })
 
+/** A shop whose order was cancelled with its step, which an operator has then retried. */
+async function openRetriedShop() {
+  const shop = await openShop()
+  await shop.order('order/1')
+  await shop.tasks.decide(machine, 'drop')
+  await shop.cancel('order/1')
+  await shop.tasks.decide(machine, 'retry')
+  return shop
+}
+
+test.each(['is replayed', 'is not replayed', 'is another'])(
+  '[WF12] a step that an operator has retried is compensated with its next workflow, which %s',
+  async (how) => {
+    const { tasks, order, rent, cancel, compensations } = await openRetriedShop()
+    await rent('m1')
+    const id = how === 'is another' ? 'order/2' : 'order/1'
+    if (id === 'order/1') await tasks.decide(id, 'retry')
+    if (how !== 'is not replayed') await order(id)
+    if (how === 'is replayed') expect((await tasks.get(machine))?.summary).toBe('ann finished it.')
+    await cancel(id)
+    expect(await compensations()).toHaveLength(1)
+  },
+)
+
+test('[WF12] a step that an operator retries without its workflow is kept, also the second time', async () => {
+  const { tasks, order, rent, cancel } = await openRetriedShop()
+  await order('order/2')
+  await tasks.decide(machine, 'drop')
+  await cancel('order/2')
+  await tasks.decide(machine, 'retry')
+  await rent('m1')
+  expect(await tasks.compensate(machine, 'order/2')).toBeUndefined()
+  expect((await tasks.get(machine))?.summary).toContain('because an operator also requested it')
+})
+
+test('[WF12] a retried step stays with its direct caller', async () => {
+  const { tasks, order, rent, cancel, state } = await openRetriedShop()
+  await tasks.add(machine, rental)
+  await rent('m1')
+  await order('order/2')
+  await cancel('order/2')
+  expect(await state()).toBe('done')
+})
+
 test('[WF4] a step that version 0.11 has recorded is compensated, unless it has a direct caller', async () => {
   const { space, tasks, order, rent, cancel, state } = await openShop()
   await order('order/1')

@@ -1,7 +1,7 @@
 /** Records who has requested a task, because that decides whether a workflow may compensate it. */
 import { SkeinError } from '../base/errors.ts'
 import { idOfTask, keyOfTask, taskName } from '../base/reserved-keys.ts'
-import { directCaller, type Task, type TaskRequest } from './task-record.ts'
+import { directCaller, isWish, type Task, type TaskRequest } from './task-record.ts'
 import type { NewTask } from './task-spec.ts'
 import { hasFinished, phaseOf } from './task-state.ts'
 import { addTask, heldAttempt, readTask, type TaskEntry } from './task-transitions.ts'
@@ -55,6 +55,7 @@ export function addStep(workflow: TaskEntry, attempt: string, step: TaskEntry, t
   const isInherited = isKnown && !steps.includes(stepId)
   if (!isNew && (isInherited || added.for.length === 0)) addRequest(step, added)
   if (isKnown || added.for.length < maxWorkflowsPerStep) addRequest(step, added, workflowId)
+  releaseWishes(step, added)
   return isNew
 }
 
@@ -75,6 +76,19 @@ function rejectPlantedStep(step: TaskEntry, { ask }: NewTask, workflowId: string
 export function addRequest(entry: TaskEntry, { reversals }: Task, caller: string = directCaller): void {
   const workflow = caller === directCaller ? undefined : readTask(entry.other(keyOfTask(caller)))
   entry.set({ for: { [caller]: { [`${reversals}-${workflow?.reversals ?? 0}`]: { requested: true } } } })
+}
+
+/**
+ * Records that an operator wants the step, even if its workflows no longer do. That is often the first half of retrying
+ * a workflow, so the wish lasts only until a workflow requests the step, or one of its workflows is taken back.
+ */
+export function addWish(entry: TaskEntry, { reversals, requests }: Task): void {
+  const stamp = `${reversals}-wish-${requests.filter(isWish).length}`
+  entry.set({ for: { [directCaller]: { [stamp]: { requested: true } } } })
+}
+
+export function releaseWishes(step: TaskEntry, task: Task | undefined = readTask(step)): void {
+  releaseRequests(step, task?.requests.filter((request) => isWish(request) && !request.isReleased) ?? [])
 }
 
 /** A release also covers the same request on the other side of a partition, which has the same stamp. */

@@ -70,6 +70,13 @@ export const compensationFaults: readonly Fault[] = [
     tests,
   },
   {
+    name: "compensation: an operator's retry keeps a step for good",
+    file: 'src/tasks/decisions.ts',
+    find: 'task.for.length > 0) addWish(entry, task)',
+    replace: 'task.for.length > 0) addRequest(entry, task)',
+    tests: directTests,
+  },
+  {
     name: 'compensation: a caller beyond a partition is overlooked',
     file: 'src/tasks/task-state.ts',
     find: '!request.isReleased && request.reversals < reversals',

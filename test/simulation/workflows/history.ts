@@ -240,6 +240,7 @@ export class History {
             const request = this.#actOn(host, step)
             this.#oracle.workflows.getOrInsert(step, new Set()).add(attempt.id)
             deliveries.push(...this.#deliveriesOf(request, await attempt.do(calls.get(name) as typeof flow, key)))
+            this.#oracle.stepRequests.push(request)
           }
         }
         this.#log('returns', `${attempt.id} at ${host}: ${deliveries.map(({ receipt }) => receipt).join()}`)
@@ -400,7 +401,7 @@ export class History {
     if (choice === 'drop' || choice === 'no') oracle.cancellations.push(act)
     if (['retry', 'keep'].includes(choice) && (task.state === 'cancelled' || isAboutLoss)) oracle.wishes.push(act)
     if (choice === 'drop' && original !== undefined) {
-      oracle.wishes.push(this.#actOn(host, original))
+      oracle.sparings.push(this.#actOn(host, original))
       oracle.spared.add(original)
       // The operator keeps a duplicate.
       const standing = this.#provider.standing(original)

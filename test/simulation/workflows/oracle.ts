@@ -30,6 +30,10 @@ export class Oracle {
   readonly requests: Act[] = []
   /** An operator chose to have or to keep the task's result. */
   readonly wishes: Act[] = []
+  /** An operator cancelled the task's compensation. */
+  readonly sparings: Act[] = []
+  /** The requests for steps that workflows have had answered. Each ends the wishes for that step that it knew of. */
+  readonly stepRequests: Act[] = []
   /** An operator gave up the task's result, or was told that a caller may have lost it. */
   readonly waivers: Act[] = []
   /** An operator undid the task. */
@@ -85,7 +89,8 @@ export class Oracle {
 
   #isWanted(id: string, tasks: ReadonlyMap<string, TaskView>): boolean {
     const isInForce = (request: Act): boolean => request.task === id && !this.undos.some((undo) => knows(undo, request))
-    if ([...this.requests, ...this.wishes].some(isInForce)) return true
+    const wishes = this.wishes.filter((wish) => !this.stepRequests.some((request) => knows(request, wish)))
+    if ([...this.requests, ...this.sparings, ...wishes].some(isInForce)) return true
     return [...(this.workflows.get(id) ?? [])].some(
       (workflow) =>
         this.spared.has(workflow) ||
