@@ -346,10 +346,14 @@ test.concurrent.for(walks)(
       const isOverridden = part === 'rate' && !isProgram(way)
       await step('the first release restarts', releases[0], 1, program, isOverridden ? undefined : withFirst, true)
     }
+    const earlier = started.get(name) ?? 0
     await step('rolled back', { [part]: first }, 4, way, withFirst)
     if (part === 'rate') {
       const { limit } = first as { readonly limit: number }
-      expect(await countStarts(name, limit)).toBe(limit)
+      const total = await countStarts(name, limit)
+      // What another node has started under the higher limit need not count against the lower one.
+      expect(total).toBeGreaterThanOrEqual(limit)
+      expect(total - earlier).toBeLessThanOrEqual(limit)
     }
     await node.deleteSpace(name)
   },
@@ -358,7 +362,7 @@ test.concurrent.for(walks)(
 /** Starts attempts until the rate limit refuses, and returns how many there were in the whole walk. */
 async function countStarts(name: string, limit: number): Promise<number> {
   const { tasks } = node.space(name)
-  for (let count = started.get(name) ?? 0; count <= limit; count++) {
+  for (let count = started.get(name) ?? 0; count <= 2 * limit; count++) {
     const id = `mail-${name}/${++mails}`
     await tasks.add(id, { input: null })
     if ((await tasks.next([`mail-${name}`], { id, waitMs: count < limit ? 20_000 : 0 })) === undefined) return count
