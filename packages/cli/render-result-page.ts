@@ -36,10 +36,10 @@ function timeText(ms: number): string {
 
 const relativeTimeText = (ms: number): string => (ms > 0 ? `in ${durationText(ms)}` : agoText(-ms))
 
-export function textOf(detail: Detail | Sentence): string {
+export function detailText(detail: Detail | Sentence): string {
   if (detail === undefined) return ''
   if (typeof detail !== 'object') return String(detail)
-  if (isSentence(detail)) return detail.map(textOf).join('')
+  if (isSentence(detail)) return detail.map(detailText).join('')
   if ('name' in detail) return detail.name
   if ('time' in detail)
     return detail.isRelative === true ? relativeTimeText(detail.time - Date.now()) : timeText(detail.time)
@@ -51,7 +51,7 @@ export function textOf(detail: Detail | Sentence): string {
 
 /** Formats a value for a pipe. Timestamps are ISO 8601, so that scripts can compare them across days. */
 const pipeText = (detail: Detail | Sentence): string =>
-  typeof detail === 'object' && 'time' in detail ? new Date(detail.time).toISOString() : textOf(detail)
+  typeof detail === 'object' && 'time' in detail ? new Date(detail.time).toISOString() : detailText(detail)
 
 const isAmount = (detail: Detail | Sentence): boolean =>
   detail === undefined || typeof detail === 'number' || (typeof detail === 'object' && 'amount' in detail)
@@ -60,7 +60,7 @@ const isAmount = (detail: Detail | Sentence): boolean =>
 function columnsOf(rows: readonly Facts[]): readonly { readonly name: string; readonly cells: readonly string[] }[] {
   const names = Object.keys(rows[0] ?? {}).filter((name) => rows.some((row) => row[name] !== undefined))
   return names.map((name) => {
-    const cells = rows.map((row) => textOf(row[name]))
+    const cells = rows.map((row) => detailText(row[name]))
     const width = cells.reduce((widest, cell) => Math.max(widest, cell.length), 0)
     return { name, cells: rows.every((row) => isAmount(row[name])) ? cells.map((cell) => cell.padStart(width)) : cells }
   })
@@ -87,7 +87,7 @@ export function renderResultPage(
   data: unknown,
   { title, summary = [], facts, lists, next = [] }: ResultPage,
 ): CommandResult {
-  const sentences = [`${textOf(title)}.`, ...summary.map(textOf)]
+  const sentences = [`${detailText(title)}.`, ...summary.map(detailText)]
   const [list] = lists
   if (facts === undefined && list !== undefined) {
     const { rows, minor, empty } = list
