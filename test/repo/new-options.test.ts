@@ -35,6 +35,7 @@ const previews: Readonly<Record<string, { readonly words: string; readonly chang
   'skein ls': { words: 'shop order* --limit 3 --local', changes: [] },
   'skein budget reclaim': { words: 'shop' },
   'skein conflicts resolve': { words: '--all --keep-last' },
+  'skein drift pause': { words: 'shop absent --reason incident' },
   'skein peers evict': { words: 'absent' },
   'skein peers forget': { words: 'absent' },
   'skein purge': { words: 'shop --prefix -o --dry-run' },
