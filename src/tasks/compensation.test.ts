@@ -335,6 +335,38 @@ test('[WF10] a step cannot be undone until its workflow has finished', async () 
   expect(await state()).toBe('cancelled')
 })
 
+test.each([{ laterMs: 0 }, { result: 1 }])(
+  '[WF10] a step below a nested workflow is undone only with that workflow, after the outcome %o',
+  async (outcome) => {
+    const { tasks, order, rent, state } = await openShop()
+    await order('order/1', 'set-up/1', { input: 1 }, outcome)
+    await order('set-up/1', machine, rental, { result: 'm1' })
+    await rent('m1')
+    await expect(tasks.decide(machine, 'undo')).rejects.toThrow('undo set-up/1 instead')
+    if ('laterMs' in outcome) {
+      await expect(tasks.decide('set-up/1', 'undo')).rejects.toThrow('order/1 has not finished')
+      await tasks.decide('order/1', 'drop')
+    }
+    await tasks.decide('set-up/1', 'undo')
+    await tasks.compensate(machine, 'set-up/1')
+    expect(await state()).toBe('cancelled')
+  },
+)
+
+test('[WF10] a workflow whose step was undone becomes a step only once it has been undone too', async () => {
+  const { tasks, order, take, rent, state } = await openShop()
+  await order('set-up/1', machine, rental, { result: 'm1' })
+  await rent('m1')
+  await tasks.decide(machine, 'undo')
+  await tasks.add('order/1', { input: 1 })
+  const { attempt } = await take('order/1')
+  const request = () => tasks.add('set-up/1', { input: 1 }, { for: { id: 'order/1', attempt } })
+  await expect(request()).rejects.toThrow('undo set-up/1 too')
+  await tasks.decide('set-up/1', 'undo')
+  await request()
+  expect(await state('set-up/1')).not.toBe('done')
+})
+
 test('[WF10] a second undo is carried out for a resource that has arrived since the first', async () => {
   const { space, tasks, compensations } = await openUndoingShop()
   const late = { start: [{ by: 'bob' }], end: [{ kind: 'done', receipt: 'm2' }] }

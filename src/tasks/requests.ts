@@ -49,6 +49,7 @@ export function addStep(workflow: TaskEntry, attempt: string, step: TaskEntry, t
   const isNew = addTask(step, isExclusive ? { ...task, exclusive: true } : task, true)
   const { steps } = readTask(workflow) as Task
   const added = readTask(step) as Task
+  rejectOutdatedResult(step, added)
   if (!steps.includes(stepId)) workflow.set({ steps: { [stepId]: steps.length + 1 } })
   const isKnown = added.for.includes(workflowId)
   // Both lists are written together, so the step was requested by an earlier workflow with this id, which was deleted.
@@ -101,11 +102,34 @@ export function workflowsOf(step: TaskEntry, task: Task): readonly (readonly [st
   return task.for.map((id) => [id, readTask(step.other(keyOfTask(id)))])
 }
 
-/** Throws if the next replay of a workflow would run the step again. */
+/** Throws if the next replay of a workflow would run the step again, or a nested workflow would pass its result on. */
 export function rejectUndoOfReplayedStep(entry: TaskEntry, task: Task): void {
+  const step = idOfTask(entry.key)
   for (const [id, workflow] of workflowsOf(entry, task)) {
-    if (workflow === undefined || workflow.isPurged || hasFinished(workflow)) continue
-    const message = `${id} has not finished, and would run ${idOfTask(entry.key)} again: cancel that workflow, or wait for it`
+    if (!isLive(workflow)) continue
+    const outer = workflowsOf(entry, workflow).find(([, each]) => isLive(each))?.[0]
+    if (hasFinished(workflow) && outer === undefined) continue
+    const message = hasFinished(workflow)
+      ? `${id} has passed the result of ${step} on to ${outer}: undo ${id} instead`
+      : `${id} has not finished, and would run ${step} again: cancel that workflow, or wait for it`
+    throw new SkeinError('invalid_operation', message, { key: entry.key })
+  }
+}
+
+function isLive(workflow: Task | undefined): workflow is Task {
+  return workflow !== undefined && !workflow.isPurged && phaseOf(workflow).kind !== 'cancelled'
+}
+
+/** Throws if the task is a workflow that is done, and its result may name a resource that has been undone since. */
+function rejectOutdatedResult(entry: TaskEntry, task: Task): void {
+  if (task.steps.length === 0 || phaseOf(task).kind !== 'done') return
+  const id = idOfTask(entry.key)
+  for (const step of task.steps) {
+    const { requests = [], attempts = [] } = readTask(entry.other(keyOfTask(step))) ?? {}
+    const ofLastRun = requests.filter(({ caller, stamp }) => caller === id && stamp.endsWith(`-${task.reversals}`))
+    const isReleased = ofLastRun.length > 0 && ofLastRun.every((request) => request.isReleased)
+    if (!isReleased || !attempts.some(({ isUndone }) => isUndone)) continue
+    const message = `${id} is done, but its step ${step} has been undone since: undo ${id} too, so that it runs again`
     throw new SkeinError('invalid_operation', message, { key: entry.key })
   }
 }

@@ -253,7 +253,7 @@ export const taskCommands: readonly Command[] = [
     name: 'tasks undo',
     summary: 'compensate a completed task',
     description:
-      'Applies only to tasks that were added with an undo, and to workflows, whose steps are compensated in reverse order. It is refused for a step of a workflow that has not finished, which would run it again.',
+      'Applies only to tasks that were added with an undo, and to workflows, whose steps are compensated in reverse order. It is refused for a step of a workflow that has not finished, which would run it again, and for a step of a nested workflow.',
     args: [space, id],
     options: reasonOption,
     examples: ['skein tasks undo shop refund/o-9 --reason "the wrong customer"'],

@@ -98,6 +98,13 @@ export const compensationFaults: readonly Fault[] = [
     tests,
   },
   {
+    name: 'compensation: a workflow gets the result of a nested one whose step was undone',
+    file: 'src/tasks/requests.ts',
+    find: '  rejectOutdatedResult(step, added)\n',
+    replace: '',
+    tests: directTests,
+  },
+  {
     name: 'compensation: a worker of an earlier version takes it',
     file: 'src/tasks/compensation.ts',
     find: ', version: taskVersion(task) || undefined',
