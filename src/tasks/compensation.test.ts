@@ -325,6 +325,16 @@ test('[WF8] a workflow that one side finishes is escalated, even if the other ha
   expect(await here.reason('order/1')).toBe('duplicate_effect')
 })
 
+test('[WF8] a workflow that was undone, and has run again on a node of 0.11, is done', async () => {
+  const { space, tasks, order, state } = await openShop()
+  await order('order/1', machine, rental, { result: 'm1' })
+  await tasks.decide('order/1', 'undo')
+  await tasks.add('order/1', { input: 1 })
+  const attempts = { '2-old': { start: [{ by: 'bob', round: 1 }], end: [{ kind: 'done', result: 'm2' }] } }
+  await space.as({ allowReserved: true }).record(keyOfTask('order/1')).set({ attempts })
+  expect(await state('order/1')).toBe('done')
+})
+
 test('[WF10] a step cannot be undone until its workflow has finished', async () => {
   const { tasks, order, rent, work, state } = await openShop()
   await order('order/1')
