@@ -237,7 +237,7 @@ export class History {
             if ((await attempt.ask('go', 'Go on?', ['ok', 'fail'])) === 'fail') throw new RejectedError('declined')
           } else {
             const [name = '', key = ''] = step.split('/')
-            const request = this.#actOn(host, step)
+            const request = { ...this.#actOn(host, step), workflow: attempt.id }
             this.#oracle.workflows.getOrInsert(step, new Set()).add(attempt.id)
             deliveries.push(...this.#deliveriesOf(request, await attempt.do(calls.get(name) as typeof flow, key)))
             this.#oracle.stepRequests.push(request)

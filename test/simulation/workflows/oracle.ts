@@ -13,6 +13,8 @@ export const amount = 10
 export interface Act {
   readonly task: string
   readonly knew: ReadonlyVector
+  /** The workflow that has made this request. */
+  readonly workflow?: string
 }
 
 /** A receipt that was passed to a caller, with each request for a task and each end of a workflow on its way. */
@@ -83,8 +85,19 @@ export class Oracle {
 
   #checkDelivery(caller: string, { receipt, requests }: Delivery): void {
     if (this.#provider.has(receipt)) return
-    if (requests.some((request) => follows([...this.undos, ...this.waivers], request))) return
+    if (requests.some((request) => follows(this.waivers, request))) return
+    // An undo takes back the requests that it knew of. The workflow above keeps its result, but no other may then use it.
+    const isPassedOn = (undo: Act): boolean =>
+      requests.some((later) => later.workflow !== undefined && isAfter(later, undo))
+    if (this.undos.some((undo) => requests.some((request) => this.#covers(undo, request)) && !isPassedOn(undo))) return
     this.violations.add(`${caller} relies on ${receipt}, which is gone`)
+  }
+
+  /** A concurrent repetition of a request that the undo knew of is the same request. All direct callers count as one. */
+  #covers(undo: Act, request: Act): boolean {
+    if (knows(undo, request)) return true
+    const isRepeated = (earlier: Act): boolean => earlier.workflow === request.workflow && knows(undo, earlier)
+    return follows([undo], request) && [...this.requests, ...this.stepRequests].some(isRepeated)
   }
 
   #isWanted(id: string, tasks: ReadonlyMap<string, TaskView>): boolean {
@@ -102,7 +115,11 @@ export class Oracle {
 
 /** Reports whether both concern one task, and the node of `later` knew of `earlier`. */
 function knows(later: Act, earlier: Act): boolean {
-  return later.task === earlier.task && [...earlier.knew].every(([origin, seq]) => (later.knew.get(origin) ?? 0) >= seq)
+  return later.task === earlier.task && isAfter(later, earlier)
+}
+
+function isAfter(later: Act, earlier: Act): boolean {
+  return [...earlier.knew].every(([origin, seq]) => (later.knew.get(origin) ?? 0) >= seq)
 }
 
 /** Reports whether one of the decisions on the task came after the request, or was concurrent with it. */
