@@ -49,7 +49,7 @@ const attemptOutcomes: Readonly<Record<Attempt['end'], readonly [Shape, string]>
   failed: ['warn', 'failed'],
   unknown: ['ask', 'ended with an unknown outcome'],
   later: ['hold', 'postponed the task'],
-  lost: ['warn', 'stopped sending heartbeats'],
+  lost: ['warn', 'did not report its outcome'],
   running: ['run', 'running'],
 }
 
