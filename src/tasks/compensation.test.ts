@@ -114,7 +114,7 @@ test('[EF13] cancelling a compensation that may have acted does not make its eff
 test('[EF13] a compensation that succeeds after it was cancelled escalates its effect', async () => {
   const { tasks, take, state, reason, compensation } = await openUndoingShop()
   const { attempt } = await take(compensation)
-  for (const _ of [1, 2]) await tasks.decide(compensation, 'drop')
+  for (const why of ['keep it', 'it is still there']) await tasks.decide(compensation, 'drop', why)
   await tasks.finish(compensation, attempt, { result: null })
   expect(await reason()).toBe('compensated')
   await tasks.decide(machine, 'retry')
@@ -124,7 +124,7 @@ test('[EF13] a compensation that succeeds after it was cancelled escalates its e
 test('[EF13] a compensation that succeeds after another has replaced it escalates its effect too', async () => {
   const { tasks, take, reason, compensations, compensation } = await openUndoingShop()
   const { attempt } = await take(compensation)
-  for (const _ of [1, 2]) await tasks.decide(compensation, 'drop')
+  for (const why of ['keep it', 'it is still there']) await tasks.decide(compensation, 'drop', why)
   await tasks.decide(machine, 'undo')
   await tasks.decide((await compensations())[1] ?? '', 'drop')
   await tasks.finish(compensation, attempt, { result: null })
@@ -409,7 +409,9 @@ test.each(['got no response', 'is running'])(
       spend: { isReserved: true },
     })
     await expect(tasks.heartbeat('refund/1', attempt)).rejects.toMatchObject({ code: 'stale_fence' })
-    await tasks.decide('refund/1', 'drop')
+    await expect(tasks.decide('refund/1', 'drop')).rejects.toThrow('ann has already cancelled refund/1')
+    expect((await tasks.get('refund/1'))?.summary).not.toContain('heartbeats')
+    await tasks.decide('refund/1', 'drop', 'the provider does not have it')
     await expect.poll(() => space.budget('cents').get().value.available).toBe(100)
   },
 )

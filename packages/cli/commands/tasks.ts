@@ -243,9 +243,9 @@ export const taskCommands: readonly Command[] = [
     run: async (call) => {
       const [inSpace = '', task = ''] = call.args
       const { escalation, spend } = await call.client().call('task', { space: inSpace, task })
-      if (escalation?.reason !== 'unknown' || spend === undefined)
-        return decideEscalation(call, 'drop', { summary: `cancelled ${task}` })
-      const text = `${task} may have happened, so its amount stays reserved. If the provider does not have it, free the amount with: skein tasks decide ${inSpace} ${task} drop`
+      if (escalation?.reason !== 'unknown') return decideEscalation(call, 'drop', { summary: `cancelled ${task}` })
+      const consequence = spend === undefined ? 'it stays escalated' : 'its amount stays reserved'
+      const text = `${task} may have happened, so ${consequence}. If the provider does not have it, run: skein tasks decide ${inSpace} ${task} drop --reason "the provider does not have it"`
       return { data: { decided: false }, text, ok: false }
     },
   },

@@ -390,7 +390,7 @@ export class History {
     const { id, escalation } = task
     const others = action === 'undoStep' ? await this.#tasks(host) : []
     const waiting = others.filter((other) => isOpen(other) && other.steps?.includes(id))
-    await this.#space(host).tasks.decide(id, choice, 'as drawn')
+    await this.#space(host).tasks.decide(id, choice, `action ${this.transcript.length}`)
     this.#log(action, `${id} at ${host}: ${choice}`)
     const act = this.#actOn(host, id)
     const original = originalOf(id)
