@@ -260,7 +260,10 @@ export function compensateLate(entry: TaskEntry, { agent: by, nowMs: at }: Recor
   for (const { id, isKept } of possiblyRemoved(task)) if (!isKept) entry.set({ attempts: { [id]: { end } } })
 }
 
-/** Before 0.12, only the decision showed that an operator or a direct caller wanted a step. */
+/**
+ * Before 0.12, only the decision showed that an operator or a direct caller wanted a step. The request that a purge
+ * leaves of a deleted workflow, with the stamp `deleted`, has no count either.
+ */
 function mayHaveOldCaller({ decision, requests }: Task): boolean {
   return ['retry', 'done'].includes(decision?.choice ?? '') && requests.some(({ reversals }) => reversals === Infinity)
 }
