@@ -114,7 +114,7 @@ test('[EF13] cancelling a compensation that may have acted does not make its eff
 test('[EF13] a compensation that succeeds after it was cancelled escalates its effect', async () => {
   const { tasks, take, state, reason, compensation } = await openUndoingShop()
   const { attempt } = await take(compensation)
-  for (const _ of [1, 2]) await tasks.decide(compensation, 'drop')
+  for (const why of ['keep it', 'it is still there']) await tasks.decide(compensation, 'drop', why)
   await tasks.finish(compensation, attempt, { result: null })
   expect(await reason()).toBe('compensated')
   await tasks.decide(machine, 'retry')
@@ -124,7 +124,7 @@ test('[EF13] a compensation that succeeds after it was cancelled escalates its e
 test('[EF13] a compensation that succeeds after another has replaced it escalates its effect too', async () => {
   const { tasks, take, reason, compensations, compensation } = await openUndoingShop()
   const { attempt } = await take(compensation)
-  for (const _ of [1, 2]) await tasks.decide(compensation, 'drop')
+  for (const why of ['keep it', 'it is still there']) await tasks.decide(compensation, 'drop', why)
   await tasks.decide(machine, 'undo')
   await tasks.decide((await compensations())[1] ?? '', 'drop')
   await tasks.finish(compensation, attempt, { result: null })
@@ -325,6 +325,16 @@ test('[WF8] a workflow that one side finishes is escalated, even if the other ha
   expect(await here.reason('order/1')).toBe('duplicate_effect')
 })
 
+test('[WF8] a workflow that was undone, and has run again on a node of 0.11, is done', async () => {
+  const { space, tasks, order, state } = await openShop()
+  await order('order/1', machine, rental, { result: 'm1' })
+  await tasks.decide('order/1', 'undo')
+  await tasks.add('order/1', { input: 1 })
+  const attempts = { '2-old': { start: [{ by: 'bob', round: 1 }], end: [{ kind: 'done', result: 'm2' }] } }
+  await space.as({ allowReserved: true }).record(keyOfTask('order/1')).set({ attempts })
+  expect(await state('order/1')).toBe('done')
+})
+
 test('[WF10] a step cannot be undone until its workflow has finished', async () => {
   const { tasks, order, rent, work, state } = await openShop()
   await order('order/1')
@@ -333,6 +343,38 @@ test('[WF10] a step cannot be undone until its workflow has finished', async () 
   await work('order/1')
   await tasks.decide(machine, 'undo')
   expect(await state()).toBe('cancelled')
+})
+
+test.each([{ laterMs: 0 }, { result: 1 }])(
+  '[WF10] a step below a nested workflow is undone only with that workflow, after the outcome %o',
+  async (outcome) => {
+    const { tasks, order, rent, state } = await openShop()
+    await order('order/1', 'set-up/1', { input: 1 }, outcome)
+    await order('set-up/1', machine, rental, { result: 'm1' })
+    await rent('m1')
+    await expect(tasks.decide(machine, 'undo')).rejects.toThrow('undo set-up/1 instead')
+    if ('laterMs' in outcome) {
+      await expect(tasks.decide('set-up/1', 'undo')).rejects.toThrow('order/1 has not finished')
+      await tasks.decide('order/1', 'drop')
+    }
+    await tasks.decide('set-up/1', 'undo')
+    await tasks.compensate(machine, 'set-up/1')
+    expect(await state()).toBe('cancelled')
+  },
+)
+
+test('[WF10] a workflow whose step was undone becomes a step only once it has been undone too', async () => {
+  const { tasks, order, take, rent, state } = await openShop()
+  await order('set-up/1', machine, rental, { result: 'm1' })
+  await rent('m1')
+  await tasks.decide(machine, 'undo')
+  await tasks.add('order/1', { input: 1 })
+  const { attempt } = await take('order/1')
+  const request = () => tasks.add('set-up/1', { input: 1 }, { for: { id: 'order/1', attempt } })
+  await expect(request()).rejects.toThrow('undo set-up/1 too')
+  await tasks.decide('set-up/1', 'undo')
+  await request()
+  expect(await state('set-up/1')).not.toBe('done')
 })
 
 test('[WF10] a second undo is carried out for a resource that has arrived since the first', async () => {
@@ -367,7 +409,9 @@ test.each(['got no response', 'is running'])(
       spend: { isReserved: true },
     })
     await expect(tasks.heartbeat('refund/1', attempt)).rejects.toMatchObject({ code: 'stale_fence' })
-    await tasks.decide('refund/1', 'drop')
+    await expect(tasks.decide('refund/1', 'drop')).rejects.toThrow('ann has already cancelled refund/1')
+    expect((await tasks.get('refund/1'))?.summary).not.toContain('heartbeats')
+    await tasks.decide('refund/1', 'drop', 'the provider does not have it')
     await expect.poll(() => space.budget('cents').get().value.available).toBe(100)
   },
 )

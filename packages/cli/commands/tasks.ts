@@ -244,9 +244,9 @@ export const taskCommands: readonly Command[] = [
     run: async (call) => {
       const [inSpace = '', task = ''] = call.args
       const { escalation, spend } = await call.client().call('task', { space: inSpace, task })
-      if (escalation?.reason !== 'unknown' || spend === undefined)
-        return decideEscalation(call, 'drop', { summary: `cancelled ${task}` })
-      const text = `${task} may have happened, so its amount stays reserved. If the provider does not have it, free the amount with: skein tasks decide ${inSpace} ${task} drop`
+      if (escalation?.reason !== 'unknown') return decideEscalation(call, 'drop', { summary: `cancelled ${task}` })
+      const consequence = spend === undefined ? 'it stays escalated' : 'its amount stays reserved'
+      const text = `${task} may have happened, so ${consequence}. If the provider does not have it, run: skein tasks decide ${inSpace} ${task} drop --reason "the provider does not have it"`
       return { data: { decided: false }, text, ok: false }
     },
   },
@@ -254,7 +254,7 @@ export const taskCommands: readonly Command[] = [
     name: 'tasks undo',
     summary: 'compensate a completed task',
     description:
-      'Applies only to tasks that were added with an undo, and to workflows, whose steps are compensated in reverse order. It is refused for a step of a workflow that has not finished, which would run it again.',
+      'Applies only to tasks that were added with an undo, and to workflows, whose steps are compensated in reverse order. It is refused for a step of a workflow that has not finished, which would run it again, and for a step of a nested workflow.',
     args: [space, id],
     options: reasonOption,
     examples: ['skein tasks undo shop refund/o-9 --reason "the wrong customer"'],

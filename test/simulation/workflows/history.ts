@@ -237,7 +237,7 @@ export class History {
             if ((await attempt.ask('go', 'Go on?', ['ok', 'fail'])) === 'fail') throw new RejectedError('declined')
           } else {
             const [name = '', key = ''] = step.split('/')
-            const request = this.#actOn(host, step)
+            const request = { ...this.#actOn(host, step), workflow: attempt.id }
             this.#oracle.workflows.getOrInsert(step, new Set()).add(attempt.id)
             deliveries.push(...this.#deliveriesOf(request, await attempt.do(calls.get(name) as typeof flow, key)))
             this.#oracle.stepRequests.push(request)
@@ -390,7 +390,7 @@ export class History {
     const { id, escalation } = task
     const others = action === 'undoStep' ? await this.#tasks(host) : []
     const waiting = others.filter((other) => isOpen(other) && other.steps?.includes(id))
-    await this.#space(host).tasks.decide(id, choice, 'as drawn')
+    await this.#space(host).tasks.decide(id, choice, `action ${this.transcript.length}`)
     this.#log(action, `${id} at ${host}: ${choice}`)
     const act = this.#actOn(host, id)
     const original = originalOf(id)
