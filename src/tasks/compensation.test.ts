@@ -429,6 +429,19 @@ test('[EF14] an effect that is reopened stays paid for while it is in doubt, and
   expect(space.budget('cents').get().value).toMatchObject({ spent: 100, held: 0 })
 })
 
+test('[TA14] a compensated effect is refunded although its first response was lost, and it was requested again', async () => {
+  const { space, tasks, work, rent, compensations } = await openShop()
+  await space.budget('cents').grant(100)
+  await tasks.add(machine, { ...rental, spend })
+  await work(machine, { error: 'connection reset' })
+  await tasks.decide(machine, 'retry')
+  await rent('m1')
+  await tasks.decide(machine, 'undo')
+  await tasks.add(machine, rental)
+  await work((await compensations())[0] ?? '')
+  await expect.poll(() => space.budget('cents').get().value.available).toBe(100)
+})
+
 test('[WF11] a step that was dropped with its workflow runs for its next caller', async () => {
   const { tasks, order, cancel, state } = await openShop()
   await order('order/1')

@@ -394,6 +394,19 @@ test("[EF6] a lookup may have found the other side's resource, so undoing it lea
   expect(phaseOf(here.task)).toMatchObject({ kind: 'escalated', escalation: { reason: 'duplicate_effect' } })
 })
 
+test('[EF6] a name that was created and removed in an earlier round is not what a later attempt has found', () => {
+  const entry = new Entry()
+  addTask(entry, { input: 1, undo: true, effect: { idempotencyWindowMs: Number.MAX_SAFE_INTEGER } })
+  const removed = { end: [{ kind: 'done', receipt: 'label' }], undone: true, removed: true }
+  const attempts = {
+    '1-a': { start: [{ by: 'ann' }], end: [{ kind: 'unknown' }] },
+    '2-a': { start: [{ by: 'ann', round: 1 }], ...removed },
+    '3-a': { start: [{ by: 'ann', round: 2, inDoubtIds: ['1-a'] }], ...removed },
+  }
+  entry.set({ attempts, decision: [{ choice: 'undo', fence: 3, by: 'eve' }] })
+  expect(phaseOf(entry.task).kind).toBe('cancelled')
+})
+
 test('[EF6] after two independent attempts, the resource that a lookup finds may not be the only one', () => {
   const entry = new Entry()
   addTask(entry, { input: 1, effect: { visibilityDelayMs: 100 } })

@@ -53,7 +53,9 @@ function adjustmentsFor(task: Task, node: string): readonly Adjustment[] {
     .filter((attempt) => attempt.paid !== undefined)
     .toSorted((a, b) => Number(a.isRemoved) - Number(b.isRemoved))
   // An effect that was paid for may be in doubt again, after it was reopened.
-  for (const attempt of paid.slice(billable)) if (isOver || !hasUnknownOutcome(attempt)) add('return', attempt)
+  const mayStand = (attempt: Attempt): boolean =>
+    hasUnknownOutcome(attempt) && !attempts.some(({ isRemoved, round }) => isRemoved && round >= attempt.round)
+  for (const attempt of paid.slice(billable)) if (isOver || !mayStand(attempt)) add('return', attempt)
   let missing = billable - paid.length
   for (const attempt of attempts.toReversed()) {
     if (attempt.reserved === undefined || attempt.isSettled) continue

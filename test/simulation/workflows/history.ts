@@ -291,12 +291,12 @@ export class History {
     const isUnasked = (task: TaskView): boolean => isOpen(task) && task.state !== 'escalated'
     switch (action) {
       case 'start':
-        return this.#request(action, host, random.pick(['flow/a', 'flow/b']))
+        return this.#request(action, host, tasks, random.pick(['flow/a', 'flow/b']))
       case 'call':
       case 'add':
-        return this.#request(action, host, random.pick(this.#effects))
+        return this.#request(action, host, tasks, random.pick(this.#effects))
       case 'callChild':
-        return this.#request(action, host, child)
+        return this.#request(action, host, tasks, child)
       case 'answer': {
         const task = pick(({ state }) => state === 'escalated')
         return task && this.#answer(host, task)
@@ -330,15 +330,16 @@ export class History {
     }
   }
 
-  async #request(action: Action, host: number, id: string): Promise<void> {
+  async #request(action: Action, host: number, before: readonly TaskView[], id: string): Promise<void> {
     const [name = '', key = ''] = id.split('/')
     const call = this.#workers.get(host)?.calls.get(name) as Call
     const request = this.#actOn(host, id)
     this.#log(action, `${id} at ${host}`)
+    const wasCancelled = before.some((task) => task.id === id && task.state === 'cancelled')
     await call.add(key)
     if ((await this.#space(host).tasks.get(id))?.state !== 'cancelled')
       this.#oracle.requests.push(this.#actOn(host, id))
-    else if ((await this.#tasks(host)).some(({ steps }) => steps?.includes(id)))
+    else if (wasCancelled && before.some(({ steps }) => steps?.includes(id)))
       this.#oracle.violations.add(`a request for the cancelled step ${id} was accepted`)
     if (action === 'add') return
     // The call requests the task once more, perhaps only after its node has caught up.
