@@ -135,7 +135,7 @@ test('embeddings replicate, and a node with another model reports the mismatch u
     JSON.stringify((await served.request('GET', '/v1/health')).body['problems'])
   expect(await problems()).toContain('has the embedding model longer, but memory is embedded with synonyms')
   await memoriesOf(third).of(spaceOf(third)).switchModel()
-  expect(await problems()).not.toContain('embedding model')
+  await expect.poll(problems).not.toContain('embedding model')
   await expect.poll(async () => search(third, 'mail')).toEqual({ keys: [letters], by: ['keyword', 'semantic'] })
   await expect
     .poll(async () => (await search(first, 'mail')).fallbackReason)

@@ -25,6 +25,7 @@ test('pipelined requests start in order, and their responses share frames', asyn
       groups: true,
       deadlines: true,
       retries: true,
+      definitions: true,
     },
   })
   const count = 200
