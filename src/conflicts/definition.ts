@@ -18,7 +18,7 @@ import {
   ruleNamesOf,
   ruleSetOptionsOf,
   ruleSetParts,
-  versionOf,
+  versionOfPart,
   withPartsOf,
   type RuleSet,
   type RuleSetPart,
@@ -65,10 +65,10 @@ export function isNewRuleSet(
   declared: RuleSet,
 ): boolean {
   if (declared.version > current.version) return true
-  const isOlder = (part: RuleSetPart): boolean => versionOf(current, part) < declared.version
+  const isOlder = (part: RuleSetPart): boolean => versionOfPart(current, part) < declared.version
   const refused = changesBy(declared, current).filter(({ part }) => !isOlder(part as RuleSetPart))
   if (refused.length === 0) return ruleSetParts.some((part) => !(part in declared.kept) && isOlder(part))
-  const version = Math.max(...refused.map(({ part }) => versionOf(current, part as RuleSetPart)))
+  const version = Math.max(...refused.map(({ part }) => versionOfPart(current, part as RuleSetPart)))
   const differences = refused.map(({ part, name }) => `${part} (${name})`)
   const message = `version ${declared.version} of the definition of ${space} is not in force: the space has version ${version}, which differs in ${listText(differences)}. To replace that, increase the version to ${version + 1}`
   throw new SkeinError('rules_superseded', message, { space, version, generation })
