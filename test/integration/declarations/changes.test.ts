@@ -31,8 +31,8 @@ import { cases, data, everything, type Declared } from './cases.test-kit.ts'
 
 const warnings: string[] = []
 vi.spyOn(process, 'emitWarning').mockImplementation((message) => void warnings.push(message as string))
-// The walks mostly wait for the timers of refills and schedules.
-vi.setConfig({ maxConcurrency: 20 })
+// The walks often wait for the timers of refills and schedules. More of them at once would time out on a busy machine.
+vi.setConfig({ maxConcurrency: 5 })
 
 const fleet = await cluster(2)
 const [node, peer] = fleet.nodes as [SkeinNode, SkeinNode]
@@ -208,7 +208,9 @@ let refunds = 0
 
 /** Returns what has become of the existing entries. */
 async function conflictsIn(name: string): Promise<State> {
-  const conflicts = (await Array.fromAsync(node.conflicts.list({ space: name })))
+  // A listing is refused if the index of a new rule takes long.
+  const list = () => Array.fromAsync(node.conflicts.list({ space: name }))
+  const conflicts = (await vi.waitFor(list, { timeout: 60_000 }))
     .filter(({ keys }) => !keys[0]?.startsWith('refund/'))
     .map(({ keys, reasons, severity, hold, needsPerson, policy, loser, dueAt, raisedAt }) => {
       const rules = reasons.map(({ rule }) => rule)
