@@ -283,8 +283,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: the first rule set wins instead of the newest',
     file: 'src/conflicts/rule-set.ts',
-    find: 'versionOf(set, part) > versionOf(best, part) ? set : best',
-    replace: 'versionOf(set, part) < versionOf(best, part) ? set : best',
+    find: 'versionOfPart(set, part) > versionOfPart(best, part) ? set : best',
+    replace: 'versionOfPart(set, part) < versionOfPart(best, part) ? set : best',
     tests,
   },
   {
