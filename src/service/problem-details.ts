@@ -32,6 +32,7 @@ export const statusOf: Readonly<Partial<Record<ErrorCode, number>>> = {
   entry_held: 409,
   constraint_violation: 409,
   rules_superseded: 409,
+  task_cancelled: 409,
   last_copy: 409,
   space_deleted: 410,
   version_mismatch: 412,

@@ -303,6 +303,16 @@ test('requests without a token or permission, over the rate limit, or to a forei
 /** Rules whose conflicts only a human approver may resolve. */
 const owned = defineSpace({ rules: [{ rule: 'field', needsPerson: true }], approvers: ['person-*'] })
 
+test('a request for a step that was cancelled is rejected', async () => {
+  await using it = await serveNode(await memory())
+  const { tasks } = it.node.space('s')
+  const { attempt = '' } = (await tasks.begin('order/1', { input: 1 })) ?? {}
+  const add = (more = {}) => it.request('POST', '/v1/tasks/s', { body: { task: 'charge/1', input: 1, ...more } })
+  await add({ for: { id: 'order/1', attempt } })
+  await tasks.decide('charge/1', 'drop')
+  check(await add(), 'task_cancelled')
+})
+
 test('invalid decisions and rules get their documented error codes', async () => {
   const [node, , { id, revision }] = await clash(fleet, ['t-1'], owned)
   await using it = await serveNode(node)
