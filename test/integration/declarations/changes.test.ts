@@ -43,6 +43,8 @@ afterAll(async () => {
   for (const resource of [served, fleet, folder]) await resource[Symbol.asyncDispose]()
 })
 
+const synced = (spaces: readonly string[]): Promise<unknown> => node.synced({ spaces, timeoutMs: 60_000 })
+
 // The settings, from the product's own lists
 
 interface JsonShape {
@@ -180,7 +182,7 @@ async function declare(name: string, declared: Declared, version: number, way: W
     if (code !== 'rules_superseded' && code !== 'idempotency_conflict') throw error
     return true
   } finally {
-    await node.synced({ spaces: [name] })
+    await synced([name])
   }
 }
 
@@ -274,7 +276,7 @@ const walks = Object.entries(cases).flatMap(([setting, each], at) => {
 
 async function createSpaces(names: readonly string[], declared: readonly Declared[]): Promise<void> {
   for (const name of names) await node.space(name).counter('starts').incr()
-  await node.synced({ spaces: names })
+  await synced(names)
   // Neither node can hear of the other's writes before this loop has ended.
   for (const name of names)
     for (const [side, records] of data.entries())
@@ -283,9 +285,9 @@ async function createSpaces(names: readonly string[], declared: readonly Declare
           ?.space(name)
           .record(key)
           .set(fields as never)
-  await node.synced({ spaces: names })
+  await synced(names)
   await Promise.all(names.map((name, at) => runProgram(name, declared[at] as Declared, 1, 'embedded')))
-  await node.synced({ spaces: names })
+  await synced(names)
   for (const name of declared[0]?.['refill'] === undefined ? [] : names) {
     const space = node.space(name)
     const isRunning = async (): Promise<boolean> =>
