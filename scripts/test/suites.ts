@@ -59,8 +59,9 @@ export const suites: Readonly<Record<string, Suite>> = {
       ['ws', 'libp2p', 'ws --aged'].map((rest) => `--only campaign --transport ${rest} --minutes 1 --seed ${seed}`),
   },
   bookings: {
-    purpose: 'agents book rooms through a partition: a policy repairs every overlap, or a webhook learns of each',
-    minutes: 2,
+    purpose:
+      'agents book rooms through a partition: a policy repairs overlaps, a webhook learns of them, or one node rejects them',
+    minutes: 3,
     file: 'test/e2e/bookings/run.ts',
     explore: (seed) => [`--seed ${seed}`],
   },
@@ -86,6 +87,12 @@ export const suites: Readonly<Record<string, Suite>> = {
     minutes: 5,
     file: 'test/fault/undo/run.ts',
     explore: (seed) => [`--seeds 16 --seed ${seed}`],
+  },
+  workflows: {
+    purpose: "workflows that share effects are cancelled, undone and purged: the provider's ledger holds no surprise",
+    minutes: 15,
+    file: 'test/simulation/workflows/run.ts',
+    explore: (seed) => [`--seeds 20 --seed ${seed}`],
   },
   abuse: {
     purpose: 'one token attacks a node while other agents use it',

@@ -45,9 +45,9 @@ const everyApplication = {
   },
   busy: {
     meaning:
-      'Too many writes are waiting for the disk, the store is being reopened, a client has too many pending requests, or a diskless node cannot send its earlier writes yet.',
+      'Too many writes are waiting for the disk, the store is being reopened, an index for the rules is being built, a client has too many pending requests, or a diskless node cannot send its earlier writes yet.',
     retry: true,
-    action: 'Await an earlier write, then retry.',
+    action: 'Await an earlier write, or wait a moment, then retry.',
   },
   peer_unreachable: {
     meaning: 'No node responded at that address in time.',
@@ -245,8 +245,9 @@ const replication = {
       "Use a holder, or add one to the client's list of nodes. To hold the space here, add its name to `spaces` and restart the node.",
   },
   space_deleted: {
-    meaning: 'The handle belongs to a space that was deleted.',
-    action: 'Get the space from the node again. This creates a new, empty one.',
+    meaning: 'The handle belongs to a space that was deleted, with its rules and schemas.',
+    action:
+      'Get the space from the node again. This creates a new, empty one. A client declares its definition again by itself, and its writes succeed once that is in force.',
   },
   space_mismatch: {
     meaning: 'Another node independently created, and perhaps deleted, a space of the same name.',

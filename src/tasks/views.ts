@@ -36,6 +36,7 @@ const states: Readonly<Record<TaskResponse['state'], readonly [Shape, string]>> 
 
 const escalationLabels: Readonly<Record<string, string>> = {
   duplicate_effect: 'Possible duplicate',
+  compensated: 'Taken back while in use',
   unknown: 'Outcome unknown',
   approve: 'Awaiting approval',
   ask: 'Awaiting an answer',
@@ -48,7 +49,7 @@ const attemptOutcomes: Readonly<Record<Attempt['end'], readonly [Shape, string]>
   failed: ['warn', 'failed'],
   unknown: ['ask', 'ended with an unknown outcome'],
   later: ['hold', 'postponed the task'],
-  lost: ['warn', 'stopped sending heartbeats'],
+  lost: ['warn', 'did not report its outcome'],
   running: ['run', 'running'],
 }
 

@@ -255,7 +255,7 @@ ERRORS: Final[Mapping[str, ErrorInfo]] = {
     "busy": ErrorInfo(
         True,
         "unchanged",
-        "Await an earlier write, then retry.",
+        "Await an earlier write, or wait a moment, then retry.",
     ),
     "peer_unreachable": ErrorInfo(
         True,
@@ -450,7 +450,7 @@ ERRORS: Final[Mapping[str, ErrorInfo]] = {
     "space_deleted": ErrorInfo(
         False,
         "unchanged",
-        "Get the space from the node again. This creates a new, empty one.",
+        "Get the space from the node again. This creates a new, empty one. A client declares its definition again by itself, and its writes succeed once that is in force.",
     ),
     "space_mismatch": ErrorInfo(
         False,

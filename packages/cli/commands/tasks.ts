@@ -83,7 +83,7 @@ export const taskCommands: readonly Command[] = [
     name: 'tasks add',
     summary: 'add a task',
     description:
-      'ID is the task name and a key, such as review/40. INPUT is FIELD=VALUE pairs, as for `set`, or one value, which is parsed as JSON if possible, otherwise as text. Adding a task again with the same input has no effect.',
+      'ID is the task name and a key, such as review/40. INPUT is FIELD=VALUE pairs, as for `set`, or one value, which is parsed as JSON if possible, otherwise as text. Adding a task again with the same input has no effect, except that --exclusive and --approve apply to it.',
     args: [space, id, { name: 'INPUT', repeatable: true, optional: true }],
     options: {
       priority: { placeholder: 'NUMBER', help: 'From 0 (first) to 4 (last) (2).' },
@@ -141,6 +141,7 @@ export const taskCommands: readonly Command[] = [
         ...(after.length > 0 && { after }),
         ...parseTaskSettings(call),
       })
+      if (!response.added && call.has('approve') && !call.has('every')) await checkApproval(client, inSpace, task)
       const wait = call.text('wait')
       if (wait !== undefined) return awaitTaskResult(client, inSpace, task, parseDurationArgument(wait, 's'))
       return { data: response, text: response.added ? 'added' : 'already exists with the same input' }
@@ -218,7 +219,7 @@ export const taskCommands: readonly Command[] = [
     name: 'tasks decide',
     summary: 'decide an escalated task',
     description:
-      '`tasks show` prints the reason for the escalation and the available choices. For a task that is done, the choice `reopen` rejects its result or answer, so that it is run or asked again. A reopened step runs when its workflow is replayed, so reopen that too if it is done or waits for the step.',
+      '`tasks show` prints the reason for the escalation and the available choices. For a task that is done, the choice `reopen` rejects its result or answer, so that it is run or asked again. An effect that has an undo cannot be reopened.',
     args: [space, id, { name: 'CHOICE', repeatable: true }],
     options: reasonOption,
     examples: ['skein tasks decide fleet review/43 retry', 'skein tasks decide shop refund/o-9 done re_51'],
@@ -235,16 +236,25 @@ export const taskCommands: readonly Command[] = [
   {
     name: 'tasks cancel',
     summary: 'cancel a task, by deciding `drop`',
+    description:
+      'An effect that may have happened is escalated if it has a cost or an undo, and its amount stays reserved. Check the provider, and answer with `tasks decide`.',
     args: [space, id],
     options: reasonOption,
     examples: ['skein tasks cancel fleet review/43 --reason "the pull request was closed"'],
-    run: (call) => decideEscalation(call, 'drop', { summary: `cancelled ${call.args[1]}` }),
+    run: async (call) => {
+      const [inSpace = '', task = ''] = call.args
+      const { escalation, spend } = await call.client().call('task', { space: inSpace, task })
+      if (escalation?.reason !== 'unknown') return decideEscalation(call, 'drop', { summary: `cancelled ${task}` })
+      const consequence = spend === undefined ? 'it stays escalated' : 'its amount stays reserved'
+      const text = `${task} may have happened, so ${consequence}. If the provider does not have it, run: skein tasks decide ${inSpace} ${task} drop --reason "the provider does not have it"`
+      return { data: { decided: false }, text, ok: false }
+    },
   },
   {
     name: 'tasks undo',
     summary: 'compensate a completed task',
     description:
-      'Applies only to tasks that were added with an undo, and to workflows, whose steps are compensated in reverse order.',
+      'Applies only to tasks that were added with an undo, and to workflows, whose steps are compensated in reverse order. It is refused for a step of a workflow that has not finished, which would run it again, and for a step of a nested workflow.',
     args: [space, id],
     options: reasonOption,
     examples: ['skein tasks undo shop refund/o-9 --reason "the wrong customer"'],
@@ -310,6 +320,17 @@ function parseTaskSettings(call: Call) {
     ...(call.has('undo') && { undo: true }),
     ...(cron !== undefined && { every: { cron, timeZone, missed } }),
   }
+}
+
+/** Throws unless an existing task awaits an approval, or has got its answer. */
+async function checkApproval(client: Client, inSpace: string, task: string): Promise<void> {
+  const { escalation, decision, state } = await client.call('task', { space: inSpace, task })
+  if (escalation?.reason === 'approve' || decision?.choice === 'yes' || decision?.choice === 'no') return
+  throw new CommandRejectedError(
+    'idempotency_conflict',
+    `${task} already exists and is ${state}, so it does not await an approval`,
+    'To require an approval, add the task under another key.',
+  )
 }
 
 /** Waits up to `waitMs` for a task's result. Returns early if the task is escalated or cancelled. */

@@ -101,7 +101,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 8: each change of a conflict restarts the wait before it is acted on',
     file: 'src/conflicts/resolve/conflict-jobs.ts',
-    find: 'subject.postponedSinceMs + maxPostponeMs',
+    find: 'burst.firstMs + maxPostponeMs',
     replace: 'Infinity',
     tests: oracle,
   },
@@ -283,8 +283,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: the first rule set wins instead of the newest',
     file: 'src/conflicts/rule-set.ts',
-    find: 'const isNewer = set.version > best.version',
-    replace: 'const isNewer = best.version === 0',
+    find: 'versionOfPart(set, part) > versionOfPart(best, part) ? set : best',
+    replace: 'versionOfPart(set, part) < versionOfPart(best, part) ? set : best',
     tests,
   },
   {
