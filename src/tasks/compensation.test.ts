@@ -175,6 +175,22 @@ test('[EF6] a resource that both sides of a partition reported, and one replaced
   expect(await there.tasks.get(machine)).toMatchObject({ state: 'done', receipt: 'm2' })
 })
 
+test('[EF6] a resource that an operator finds after its name was removed is a later copy', async () => {
+  const { here, there, partition, heal } = await openShops()
+  const named = { ...rental, effect: { idempotencyWindowMs: Number.MAX_SAFE_INTEGER } }
+  await partition()
+  await here.order('order/1', machine, named)
+  await here.rent('acme')
+  await here.work((await here.cancel('order/1')) ?? '')
+  await there.tasks.add(machine, named)
+  await there.rent('acme')
+  await heal()
+  await here.tasks.decide(machine, 'keep')
+  await expect.poll(() => here.reason(), { timeout: 20_000 }).toBe('unknown')
+  await here.tasks.decide(machine, 'done acme')
+  expect(await here.tasks.get(machine)).toMatchObject({ state: 'done', receipt: 'acme' })
+})
+
 test('[EF6] a result that arrives after a purge may repeat a hidden receipt, so no undo of it is offered', async () => {
   const { space, tasks, take } = await openShop()
   await tasks.add(machine, rental)

@@ -1,9 +1,7 @@
-/** Faults in taking effects back. Each has a direct test, but the provider's ledger alone must find most of them. */
+/** Faults in taking effects back. Each has a direct test, but the provider's ledger alone must find it. */
 import type { Fault } from '../fault.ts'
 
 const tests = ['test/simulation/workflows/workflows.slow.test.ts']
-/** For the faults that need a rarer history. */
-const directTests = ['src/tasks/compensation.test.ts']
 
 export const compensationFaults: readonly Fault[] = [
   {
@@ -25,14 +23,14 @@ export const compensationFaults: readonly Fault[] = [
     file: 'src/tasks/decisions.ts',
     find: 'undo || compensatedId(key, task) !== undefined)',
     replace: 'undo)',
-    tests: directTests,
+    tests,
   },
   {
     name: 'compensation: its success after a cancellation is ignored',
-    file: 'src/tasks/task-record.ts',
-    find: 'isUndone: undone === true || removed === true,',
-    replace: 'isUndone: undone === true,',
-    tests: directTests,
+    file: 'src/tasks/compensation.ts',
+    find: 'return mark(creators, {',
+    replace: 'return mark(creators.filter(({ isUndone }) => isUndone), {',
+    tests,
   },
   {
     name: 'compensation: a lost call whose resource is gone counts as a duplicate',
@@ -74,7 +72,7 @@ export const compensationFaults: readonly Fault[] = [
     file: 'src/tasks/decisions.ts',
     find: 'task.for.length > 0) addWish(entry, task)',
     replace: 'task.for.length > 0) addRequest(entry, task)',
-    tests: directTests,
+    tests,
   },
   {
     name: 'compensation: a caller beyond a partition is overlooked',
@@ -88,7 +86,7 @@ export const compensationFaults: readonly Fault[] = [
     file: 'src/tasks/task-state.ts',
     find: ' || reversals < task.reversals',
     replace: '',
-    tests: directTests,
+    tests,
   },
   {
     name: 'compensation: a step of an unfinished workflow can be undone',
@@ -102,7 +100,7 @@ export const compensationFaults: readonly Fault[] = [
     file: 'src/tasks/requests.ts',
     find: '  rejectOutdatedResult(step, added)\n',
     replace: '',
-    tests: directTests,
+    tests,
   },
   {
     name: 'compensation: a worker of an earlier version takes it',

@@ -11,6 +11,7 @@ import { keyOfTask, taskPrefix } from '../../../src/base/reserved-keys.ts'
 import type { SpaceHandle, TaskView } from '../../../src/index.ts'
 import type { Spend } from '../../../src/tasks/task-spec.ts'
 import { VirtualDeployment } from '../aged/deployment.ts'
+import { openings, type Opening } from './openings.ts'
 import { amount, Oracle, type Act, type Delivery } from './oracle.ts'
 import { hasKeys, kindOf, kinds, Provider, receiptOf, timeoutMs } from './provider.ts'
 
@@ -45,7 +46,7 @@ const weights = {
   partition: 0.6,
   crash: 0.15,
 }
-type Action = keyof typeof weights
+export type Action = keyof typeof weights
 
 /** What often comes next, because most faults need an operator or a caller who repeats or takes back an action. */
 const sequels: Partial<Record<Action, readonly Action[]>> = {
@@ -70,6 +71,7 @@ export class History {
   readonly transcript: string[] = []
   readonly counts: Record<string, number> = {}
   readonly #random: Prng
+  readonly #opening: Opening | undefined
   readonly #fleet: VirtualDeployment
   readonly #provider: Provider
   readonly #oracle: Oracle
@@ -85,11 +87,14 @@ export class History {
 
   constructor(random: Prng, dir: string) {
     this.#random = random
-    this.#fleet = new VirtualDeployment(random.pick([1, 2, 2, 2, 3]), dir, random.fork(1))
-    this.#provider = new Provider(random.fork(2), (action, detail) => this.#log(action, detail))
+    const opening = random.chance(0.4) ? random.pick(openings) : undefined
+    this.#opening = opening
+    const hasSides = opening?.moves.some(([action]) => action === 'partition') === true
+    this.#fleet = new VirtualDeployment(random.pick(hasSides ? [2, 2, 3] : [1, 2, 2, 2, 3]), dir, random.fork(1))
+    this.#provider = new Provider(random.fork(2), (action, detail) => this.#log(action, detail), opening?.faults)
     this.#oracle = new Oracle(this.#provider)
     this.#effects = random
-      .pick([[0], [0], [0, 1], [0, 1, 2]])
+      .pick(opening === undefined ? [[0], [0], [0, 1], [0, 1, 2]] : [[0]])
       .map((index) => `${random.pick([...kinds, 'keyed', 'keyed'])}/e${index}`)
     this.#costly = new Set(this.#effects.filter(() => random.chance(0.5)))
     const some = (steps: readonly string[], count: number): string[] => [
@@ -103,6 +108,11 @@ export class History {
         ...perhaps('sleep', 0.2),
         ...perhaps('ask', 0.75),
       ])
+    if (opening !== undefined)
+      this.#plans
+        .set(child, this.#effects)
+        .set('flow/a', [...this.#effects, 'ask'])
+        .set('flow/b', [child])
     this.#actions = (Object.keys(weights) as Action[]).filter(
       (action) => ['start', 'answer', 'partition'].includes(action) || random.chance(0.55),
     )
@@ -118,9 +128,14 @@ export class History {
     for (const host of hosts) await this.#fleet.start(host)
     for (const host of hosts) this.#grant(host, this.#random.pick([1, 10, 10]))
     for (const host of hosts) this.#startWorker(host, this.#random.pick([1, 1, 2]))
-    if (this.#random.chance(0.4)) this.#togglePartition(0)
+    if (this.#opening !== undefined) await this.#open(this.#opening)
+    else if (this.#random.chance(0.4)) this.#togglePartition(0)
     // In a short history, no later action repairs or excuses a fault.
-    for (let rounds = this.#random.pick([6, 9, 14, 28]); rounds > 0; rounds--) {
+    for (
+      let rounds = this.#random.pick(this.#opening === undefined ? [6, 9, 14, 28] : [0, 0, 3, 9]);
+      rounds > 0;
+      rounds--
+    ) {
       await sleep(this.#random.below(this.#random.pick([30, 400, 2_000, 4_000])))
       const host = this.#random.pick(hosts)
       const tasks = await this.#tasks(host)
@@ -145,6 +160,33 @@ export class History {
     for (const host of hosts) await this.#fleet.crash(host)
     await this.#fleet.network.close()
     return [...this.#oracle.violations]
+  }
+
+  async #open({ moves }: Opening): Promise<void> {
+    for (const [action, host = 0, id] of moves) {
+      await sleep(this.#random.below(this.#random.pick([30, 400, 2_000])))
+      for (let tries = 0; tries < 40; tries++) {
+        const tasks = await this.#tasks(host)
+        const { length } = this.transcript
+        const acted =
+          action === 'start' && id !== undefined
+            ? this.#request(action, host, tasks, id)
+            : this.#act(
+                action,
+                host,
+                tasks.filter((task) => id === undefined || task.id === id),
+              )
+        await acted.catch(this.#refused)
+        if (this.transcript.length > length) break
+        // An effect in doubt, or one that needs an approval, waits for the operator.
+        await this.#act(
+          'answer',
+          host,
+          tasks.filter((task) => this.#effects.includes(task.id)),
+        ).catch(this.#refused)
+        await sleep(250)
+      }
+    }
   }
 
   #log(action: string, detail: string): void {
@@ -217,7 +259,11 @@ export class History {
             find: async (key) => provider.find(`${kind}/${key}`, release),
           }),
         },
-        run: (_, { id, idempotencyKey }) => whileAlive(() => provider.create(id, idempotencyKey, release)),
+        run: async (_, { id, idempotencyKey }) => {
+          const receipt = await whileAlive(() => provider.create(id, idempotencyKey, release))
+          provider.markKnown(receipt)
+          return receipt
+        },
         ...(kind !== 'mail' && { undo: kind === 'plain' ? remove : { run: remove, repeat: true } }),
       })
       calls.set(kind, effect)
@@ -432,7 +478,9 @@ export class History {
       const stands = isReceiptPurged ? standing.length > 0 : provider.has(receipt)
       choice = stands ? offered(random.pick(['repeat', 'repeat', 'drop'])) : 'done'
     } else if (reason === 'unknown') {
-      const last = standing.at(-1)
+      // Among several resources, the operator finds the one that no task mentions.
+      const last = standing.findLast(({ isKnown }) => !isKnown) ?? standing.at(-1)
+      if (last !== undefined) provider.markKnown(last.receipt)
       choice = last === undefined ? offered(random.pick(['repeat', 'repeat', 'drop'])) : `done ${receiptOf(last, 1)}`
     } else if (reason === 'duplicate_effect' && !isWorkflow(task)) {
       const advice = choices.find(({ isRecommended }) => isRecommended === true)?.choice

@@ -10,7 +10,8 @@ import type { Prng } from '../../../src/base/prng.ts'
 export const kinds = ['keyed', 'plain', 'found', 'named', 'approved', 'mail'] as const
 export type Kind = (typeof kinds)[number]
 
-const faults = ['down', 'lost', 'late', 'rejected', 'refused']
+const faults = ['down', 'lost', 'late', 'rejected', 'refused'] as const
+export type Fault = (typeof faults)[number]
 
 export const timeoutMs = 4_000
 
@@ -23,6 +24,8 @@ export interface Resource {
   isUnwanted: boolean
   /** The lowest release that was given the receipt. An earlier one does not know where the resource is. */
   release: number
+  /** A worker has received the receipt, or an operator has named it. */
+  isKnown: boolean
 }
 
 export function kindOf(effect: string): Kind {
@@ -39,13 +42,14 @@ export class Provider {
   readonly refused: Set<string> = new Set()
   readonly #ledger: Resource[] = []
   readonly #byKey = new Map<string, Resource>()
-  readonly #faults: readonly string[]
+  readonly #faults: readonly Fault[]
   readonly #random: Prng
   readonly #log: (action: string, detail: string) => void
 
-  constructor(random: Prng, log: (action: string, detail: string) => void) {
-    this.faultRate = random.pick([0, 0.2, 0.4, 0.6])
-    this.#faults = random.pick([faults, faults, ['lost'], ['lost', 'late'], ['lost', 'refused'], ['down', 'rejected']])
+  constructor(random: Prng, log: (action: string, detail: string) => void, chosen?: readonly Fault[]) {
+    this.faultRate = chosen === undefined ? random.pick([0, 0.2, 0.4, 0.6]) : 0.5
+    this.#faults =
+      chosen ?? random.pick([faults, faults, ['lost'], ['lost', 'late'], ['lost', 'refused'], ['down', 'rejected']])
     this.#random = random
     this.#log = log
   }
@@ -70,12 +74,16 @@ export class Provider {
     return this.#call(effect, known === undefined, () => {
       if (known !== undefined) return receiptOf(known, release)
       const receipt = kind === 'named' ? effect : `${effect}#${this.#ledger.length}`
-      const resource = { effect, receipt, isStanding: true, isUnwanted: false, release }
+      const resource = { effect, receipt, isStanding: true, isUnwanted: false, release, isKnown: false }
       this.#ledger.push(resource)
       this.#byKey.set(idempotencyKey, resource)
       this.#log('created', receipt)
       return receipt
     })
+  }
+
+  markKnown(receipt: string): void {
+    for (const resource of this.#ledger) resource.isKnown ||= resource.receipt === receipt
   }
 
   markUnwanted(receipt: string): void {
