@@ -329,6 +329,16 @@ test('[WF4] a task that a direct caller and a workflow add on two sides of a par
   expect(await here.state()).toBe('done')
 })
 
+test('[WF4] an undo releases the direct caller that added the task, also if a workflow added it concurrently', async () => {
+  const { here, there, partition, heal } = await openShops()
+  await partition()
+  await Promise.all([here.order('order/1'), there.tasks.add(machine, rental)])
+  await there.rent('m1')
+  await there.tasks.decide(machine, 'undo')
+  await heal()
+  expect((await here.tasks.get(machine))?.summary).toContain('while order/1 relied on it')
+})
+
 test('[WF8] a workflow that one side finishes is escalated, even if the other has retried it since its cancellation', async () => {
   const { here, there, partition, heal } = await openShops()
   await here.order('order/1')
@@ -468,6 +478,14 @@ test('[WF11] a step that was dropped with its workflow runs for its next caller'
 test('[WF11] a request for a step that an operator has cancelled is refused', async () => {
   const { tasks, order } = await openShop()
   await order('order/1')
+  await tasks.decide(machine, 'drop')
+  await expect(tasks.add(machine, rental)).rejects.toMatchObject({ code: 'task_cancelled' })
+})
+
+test('[WF11] a request for a step that was cancelled while its outcome is unknown is refused', async () => {
+  const { tasks, order, take } = await openShop()
+  await order('order/1')
+  await take(machine)
   await tasks.decide(machine, 'drop')
   await expect(tasks.add(machine, rental)).rejects.toMatchObject({ code: 'task_cancelled' })
 })

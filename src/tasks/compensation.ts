@@ -20,7 +20,7 @@
 import { SkeinError } from '../base/errors.ts'
 import { asFields, type Value } from '../base/encoding/value.ts'
 import { idOfTask, keyOfTask } from '../base/reserved-keys.ts'
-import { addRequest, isNeeded, releaseRequests, releaseWishes, workflowsOf } from './requests.ts'
+import { addRequest, isNeeded, releaseAllRequests, releaseRequests, releaseWishes, workflowsOf } from './requests.ts'
 import { compensatedId, hasUnknownOutcome, mayOmitSteps, receiptOfEnd, taskVersion, undoId } from './task-record.ts'
 import type { Attempt, Decision, Task } from './task-record.ts'
 import type { NewTask } from './task-spec.ts'
@@ -58,7 +58,7 @@ export function takeBack(
     if (receipts.size === 0 || createdResources(task).some((id) => id === declared)) receipts.add(declared)
     for (const receipt of receipts) undoResource(entry, task, receipt)
   } else if (task.steps.length > 0) undoSteps(entry, task)
-  releaseRequests(entry, task.requests)
+  releaseAllRequests(entry, task)
   for (const step of task.steps) releaseWishes(entry.other(keyOfTask(step)))
   entry.set({ reversals: [task.reversals + 1] })
   const resolves = attemptsResolvedBy(decision.choice, task)

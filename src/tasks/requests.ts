@@ -1,9 +1,9 @@
 /** Records who has requested a task, because that decides whether a workflow may compensate it. */
 import { SkeinError } from '../base/errors.ts'
 import { idOfTask, keyOfTask, taskName } from '../base/reserved-keys.ts'
-import { directCaller, isWish, type Task, type TaskRequest } from './task-record.ts'
+import { directCaller, isWish, type Decision, type Task, type TaskRequest } from './task-record.ts'
 import type { NewTask } from './task-spec.ts'
-import { hasFinished, phaseOf } from './task-state.ts'
+import { hasFinished, isCancelledInDoubt, phaseOf } from './task-state.ts'
 import { addTask, heldAttempt, readTask, type TaskEntry } from './task-transitions.ts'
 
 /** The name of the tasks in which workflows sleep. */
@@ -17,13 +17,15 @@ export function addDirectly(entry: TaskEntry, task: NewTask): boolean {
   const added = readTask(entry) as Task
   if (added.for.length === 0 && added.reversals === 0) return isNew
   const phase = phaseOf(added)
-  if (phase.kind !== 'cancelled') addRequest(entry, added)
-  else if (added.for.length > 0) {
-    const { by, reason } = phase.decision
+  // A cancellation that waits for the outcome of an attempt takes effect if that attempt turns out to have failed.
+  const isCancelled = phase.kind === 'cancelled' || isCancelledInDoubt(phase)
+  if (isCancelled && added.for.length > 0) {
+    const { by, reason } = added.decision as Decision
     const id = idOfTask(entry.key)
     const message = `${id} will not run, because ${by} cancelled it${reason === undefined ? '' : `: ${reason}`}. Retry it, or use another key`
     throw new SkeinError('task_cancelled', message, { id })
   }
+  if (phase.kind !== 'cancelled') addRequest(entry, added)
   return isNew
 }
 
@@ -92,8 +94,13 @@ export function releaseWishes(step: TaskEntry, task: Task | undefined = readTask
   releaseRequests(step, task?.requests.filter((request) => isWish(request) && !request.isReleased) ?? [])
 }
 
+/** An ordinary task does not record the request that added it, which shows once a workflow turns out to have added it too. */
+export function releaseAllRequests(entry: TaskEntry, { requests }: Task): void {
+  releaseRequests(entry, requests.length > 0 ? requests : [{ caller: directCaller, stamp: '0-0' }])
+}
+
 /** A release also covers the same request on the other side of a partition, which has the same stamp. */
-export function releaseRequests(entry: TaskEntry, requests: readonly TaskRequest[]): void {
+export function releaseRequests(entry: TaskEntry, requests: readonly Pick<TaskRequest, 'caller' | 'stamp'>[]): void {
   for (const { caller, stamp } of requests) entry.set({ for: { [caller]: { [stamp]: { released: true } } } })
 }
 

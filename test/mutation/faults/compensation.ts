@@ -50,7 +50,7 @@ export const compensationFaults: readonly Fault[] = [
     name: 'compensation: a later direct caller is not recorded',
     file: 'src/tasks/requests.ts',
     find: "if (phase.kind !== 'cancelled') addRequest(entry, added)",
-    replace: "if (phase.kind !== 'cancelled') return isNew",
+    replace: '',
     tests,
   },
   {

@@ -13,7 +13,7 @@ import type { Spend } from '../../../src/tasks/task-spec.ts'
 import { VirtualDeployment } from '../aged/deployment.ts'
 import { openings, type Opening } from './openings.ts'
 import { amount, Oracle, type Act, type Delivery } from './oracle.ts'
-import { hasKeys, kindOf, kinds, Provider, receiptOf, timeoutMs } from './provider.ts'
+import { hasKeys, kindOf, kinds, Provider, receiptOf, timeoutMs, type Resource } from './provider.ts'
 
 type Call = ((key: string) => Promise<unknown>) & { add(key: string): Promise<unknown> }
 
@@ -509,8 +509,11 @@ export class History {
       const tasks = await this.#awaitRest()
       const escalated = tasks.filter(({ state }) => state === 'escalated')
       await this.#checkConflicts(escalated)
-      const isAboutEffect = ({ id, escalation }: TaskView): boolean =>
-        originalOf(id) !== undefined || (escalation?.reason !== 'ask' && escalation?.reason !== 'approve')
+      // An effect may await its approval after an attempt, if it was approved and cancelled concurrently.
+      const isAboutEffect = ({ id, escalation, attempts }: TaskView): boolean =>
+        originalOf(id) !== undefined ||
+        attempts.length > 0 ||
+        (escalation?.reason !== 'ask' && escalation?.reason !== 'approve')
       if (!escalated.some(isAboutEffect)) this.#judge(tasks)
       const stuck = escalated.length === 0 || answers === maxAnswers ? tasks.filter(isOpen) : []
       for (const { id, summary } of stuck) violations.add(`${id} does not finish: ${summary}`)
@@ -557,7 +560,10 @@ export class History {
     oracle.judge(new Map(tasks.map((task) => [task.id, task])), this.#effects, (effect) => this.#costly.has(effect))
     const paidFor = [...this.#costly].map((effect) => this.#provider.standing(effect).length)
     const { spent, held } = this.#space(0).budget('money').get().value
-    const [min, max] = [paidFor.filter((count) => count > 0).length, paidFor.reduce((sum, count) => sum + count, 0)]
+    // The guarantees exclude a duplicate that an operator keeps without telling Skein its receipt.
+    const isBillable = ({ receipt, isKnown }: Resource): boolean => isKnown || !oracle.kept.has(receipt)
+    const min = [...this.#costly].filter((effect) => this.#provider.standing(effect).some(isBillable)).length
+    const max = paidFor.reduce((sum, count) => sum + count, 0)
     if (spent < min * amount || spent > max * amount || (held > 0 && !tasks.some(isOpen)))
       oracle.violations.add(`${max} effects with a cost stand, but ${spent} are spent and ${held} reserved`)
   }
