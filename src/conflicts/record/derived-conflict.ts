@@ -120,6 +120,11 @@ export class DerivedConflict {
     return this.reasons.some(({ rule }) => rule.needsPerson)
   }
 
+  /** Whether a text or doc was created again while its earlier self was edited. No pick can bring such edits back. */
+  get isRewritten(): boolean {
+    return this.reasons.some(({ rule, mark }) => rule.kind.hasDeletionSide === true && mark !== undefined)
+  }
+
   /** Returns the reasons of this kind, except those that the entries no longer show. */
   reasonsOf(kind: RuleKind): readonly Reason[] {
     return this.reasons.filter(({ rule, isKept }) => rule.kind === kind && isKept !== true)

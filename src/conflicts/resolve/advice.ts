@@ -82,6 +82,8 @@ function isReport({ isKept, rule }: Reason): boolean {
 }
 
 function adviseOnRule(space: SpaceView, derived: DerivedConflict, nowMs: number): string {
+  if (derived.isRewritten)
+    return 'The entry has been created again, and may lack these edits or mix them with its old content. Correct it, and then accept it as it is.'
   const { rule, advice } = derived.reasons.find((reason) => !isReport(reason)) ?? {}
   const kind = rule?.kind
   if (kind === undefined)

@@ -69,7 +69,7 @@ export function fieldPicks({ disputes }: DerivedConflict, side: Side): FieldPick
 
 /** Reports whether picking a side would settle anything. */
 export function canPick(conflict: DerivedConflict, side: Side): boolean {
-  if (conflict.state === 'closed') return false
+  if (conflict.state === 'closed' || conflict.isRewritten) return false
   const hasOwnValue = ({ cited }: Reason): boolean => cited.some((each) => isOnSide(side, each))
   const pickable = [deletion, doubleClaim, textOverlap].flatMap((kind) => conflict.reasonsOf(kind))
   // If only the record has the deletion, the entry has been deleted or created again since.

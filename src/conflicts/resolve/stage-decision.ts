@@ -138,7 +138,7 @@ function checkChoice(conflict: DerivedConflict, choice: Choice): void {
 function checkPassageChoice(conflict: DerivedConflict, { kind, side, fields, action }: Choice): void {
   if (kind !== 'pick' || (side ?? fields ?? action) !== undefined)
     throw invalidChoice('passages and keepOnce are allowed only for pick, instead of side')
-  if (conflict.reasonsOf(textOverlap).length === 0)
+  if (conflict.reasonsOf(textOverlap).length === 0 || conflict.isRewritten)
     throw invalidChoice('this conflict has no disputed passages of a text')
 }
 

@@ -28,7 +28,8 @@ export function passagesOfConflict(space: SpaceView, conflict: DerivedConflict):
 /** Returns undefined unless the conflict is about a text that this node can load. */
 export function textPreviewOf(space: SpaceView, conflict: DerivedConflict): TextPicks.TextPreview | undefined {
   const key = disputedKey(conflict)
-  return key === undefined ? undefined : ifLoadable(() => textPicks().previewOfText(space, conflict, key))
+  if (key === undefined || conflict.isRewritten) return undefined
+  return ifLoadable(() => textPicks().previewOfText(space, conflict, key))
 }
 
 function ifLoadable<Result>(read: () => Result): Result | undefined {

@@ -79,6 +79,74 @@ describe.each(updates)('a %s that is deleted and updated', (_, before, update, f
   })
 })
 
+describe.each(updates.slice(1))('a %s that is deleted, created again and edited', (type, before, update, further) => {
+  const rewrite = both(remove('k'), before)
+
+  test.each([
+    ['both nodes', [0, 1]],
+    ['only the node of the deletion', [0]],
+    ['only the node of the edit', [1]],
+  ])('[M51] is a conflict that %s can find', (_, receivers) => {
+    const [history, left, right] = begin({ before })
+    rewrite(left)
+    update(right)
+    for (const at of receivers) {
+      const [to, from] = at === 0 ? [left, right] : [right, left]
+      to.pullAll(from)
+      expect(to.open()).toMatchObject([{ rule: 'delete' }])
+    }
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ rule: 'delete', state: 'open' }])
+    const { sides } = left.only()
+    expect(sides.filter(({ canPick }) => canPick)).toEqual([])
+    expect(JSON.stringify(sides)).toContain(type === 'text' ? '"inserted":" two"' : 'agent-b')
+  })
+
+  test('[M51] stays in conflict although the second creation has ended the first conflict', () => {
+    const [history, left, right] = begin({ before })
+    remove('k')(left)
+    update(right)
+    right.pullAll(left)
+    expect(right.open()).toHaveLength(1)
+    before(left)
+    right.pullAll(left)
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ rule: 'delete', state: 'open' }])
+  })
+
+  test('[M51] is decided once, and is a conflict again the second time', () => {
+    const [history, left, right] = begin({ before })
+    for (let round = 0; round < 2; round++) {
+      rewrite(left)
+      update(right)
+      history.heal()
+      expect(left.resolve(left.only().id, { kind: 'keep-both' })).toBe('closed')
+      history.heal()
+      further(right)
+      history.heal()
+      expect([left.open(), right.open()]).toEqual([[], []])
+    }
+  })
+
+  test('[M51] is no conflict if both writers have created it again', () => {
+    const [history, left, right] = begin({ before })
+    for (const site of [left, right]) both(rewrite, further)(site)
+    history.heal()
+    expect(left.open().filter(({ kind }) => kind === 'delete')).toEqual([])
+  })
+
+  test('[M51] an edit that is concurrent with the decision to keep it is no new conflict', () => {
+    const [history, left, right] = begin({ before })
+    remove('k')(left)
+    update(right)
+    history.heal()
+    left.resolve(left.only().id, { kind: 'keep-both' })
+    further(right)
+    history.heal()
+    expect([left.open(), right.open()]).toEqual([[], []])
+  })
+})
+
 test('[M51] picking the update keeps only what it wrote, as the preview shows', () => {
   const [history, left, right] = begin({ before: set('k', { a: 1, b: 1 }) })
   remove('k')(left)
