@@ -191,6 +191,33 @@ test('[EF6] a resource that an operator finds after its name was removed is a la
   expect(await here.tasks.get(machine)).toMatchObject({ state: 'done', receipt: 'acme' })
 })
 
+test('[EF6] a named resource that an operator finds while another node removes it is in doubt again', async () => {
+  const { here, there, partition, heal } = await openShops()
+  await here.order('order/1', machine, { ...rental, effect: { idempotencyWindowMs: Number.MAX_SAFE_INTEGER } })
+  await partition()
+  await there.work(machine, { error: 'not now', isRejected: true })
+  await there.take(machine)
+  for (const choice of ['drop', 'done acme']) await there.tasks.decide(machine, choice)
+  await here.rent('acme')
+  await here.work((await here.cancel('order/1')) ?? '')
+  await heal()
+  expect(await here.reason()).toBe('unknown')
+  await here.tasks.decide(machine, 'done acme')
+  expect(await here.state()).toBe('done')
+})
+
+test('[EF6] one receipt does not answer for the calls of both sides, if the provider has no keys', async () => {
+  const { here, there, partition, heal } = await openShops()
+  await here.tasks.add(machine, { ...rental, effect: {} })
+  await partition()
+  for (const { work } of [here, there]) await work(machine, { error: 'connection reset' })
+  await heal()
+  await here.tasks.decide(machine, 'done m1')
+  expect(await here.reason()).toBe('duplicate_effect')
+  await here.tasks.decide(machine, 'keep')
+  expect(await here.tasks.get(machine)).toMatchObject({ state: 'done', receipt: 'm1' })
+})
+
 test('[EF6] a result that arrives after a purge may repeat a hidden receipt, so no undo of it is offered', async () => {
   const { space, tasks, take } = await openShop()
   await tasks.add(machine, rental)

@@ -42,7 +42,7 @@ export const compensationFaults: readonly Fault[] = [
   {
     name: 'compensation: a resource that is gone counts if the other side reported it too',
     file: 'src/tasks/task-record.ts',
-    find: 'if (isNamed || !attempts.some(',
+    find: 'if (isNamed(settings) || !attempts.some(',
     replace: 'if (true || !attempts.some(',
     tests,
   },

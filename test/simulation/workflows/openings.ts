@@ -21,6 +21,9 @@ export const openings: readonly Opening[] = [
   { moves: [['callChild'], ['undoStep'], ['start', 0, 'flow/b']] },
   { moves: [['start', 0, 'flow/a'], ['partition'], ['call', 1], ['cancel']] },
   { moves: [['partition'], ['start', 0, 'flow/a'], ['call', 1], ['partition'], ['cancel']] },
-  { moves: [['start', 0, 'flow/a'], ['partition'], ['answer', 1], ['cancel'], ['retry', 0, 'flow/a']] },
+  // The undo is refused, and only waits for the step.
+  {
+    moves: [['start', 0, 'flow/a'], ['undoStep', 1], ['partition'], ['answer', 1], ['cancel'], ['retry', 0, 'flow/a']],
+  },
   { faults: ['rejected'], moves: [['start', 0, 'flow/a'], ['cancelEffect'], ['retry'], ['retry'], ['cancel']] },
 ]
