@@ -13,6 +13,28 @@ afterAll(async () => {
   await it[Symbol.asyncDispose]()
 })
 
+test('a rename loses no simultaneous edit, and two renames do not double a file', async () => {
+  const files = memoryFiles(client.space('renames'))
+  const view = (path: string): Promise<string> => files.view({ path }).catch(() => '')
+  const [draft, final, other] = ['/memories/draft', '/memories/final', '/memories/other']
+  await files.create({ path: draft, file_text: 'Status: open\n' })
+  await Promise.all([
+    files.str_replace({ path: draft, old_str: 'open', new_str: 'paid' }),
+    files.rename({ old_path: draft, new_path: final }),
+  ])
+  expect(await view(final)).toContain('paid')
+  await Promise.allSettled([draft, other].map((to) => files.rename({ old_path: final, new_path: to })))
+  expect((await Promise.all([draft, other].map(view))).filter(Boolean)).toHaveLength(1)
+})
+
+test('a directory with more files than a write has premises is renamed', async () => {
+  const files = memoryFiles(client.space('many'))
+  const names = Array.from({ length: 100 }, (_, at) => `${at}.md`)
+  await Promise.all(names.map((name) => files.create({ path: `/memories/a/${name}`, file_text: name })))
+  await files.rename({ old_path: '/memories/a', new_path: '/memories/b' })
+  expect(await files.view({ path: '/memories/b/99.md' })).toContain('99.md')
+})
+
 test('files are created, viewed, edited, renamed and deleted', async () => {
   const files = memoryFiles(client.space('memory'))
   const heading =

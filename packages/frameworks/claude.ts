@@ -9,6 +9,12 @@ import { memoryOf } from '@skein/memory/client'
 
 export { SkeinSessionStore } from './claude-sessions.ts'
 
+interface MemoryFile {
+  readonly key: string
+  readonly value: string
+  readonly version: string
+}
+
 interface PathArgument {
   readonly path: string
 }
@@ -33,7 +39,7 @@ const prefix = 'file'
 const maxViewCharacters = 16_000
 /** Lines before and after a replacement that its response shows, as in the SDK's own backend. */
 const snippetLines = 2
-/** Maximum attempts to insert a line while other agents edit the same file. This allows for a few dozen agents. */
+/** Maximum attempts to insert a line or to rename a file while other agents edit the same file. This allows for a few dozen agents. */
 const maxAttempts = 50
 
 /** Maps a path to an entry key: `/memories/a/b.md` is `file/a/b.md`, and the root is `file`. */
@@ -52,20 +58,18 @@ function writableKeyOf(path: string): string {
 }
 
 export function memoryFiles(space: ClientSpace): MemoryFiles {
-  const read = async (path: string): Promise<{ readonly value: string; readonly version: string } | undefined> => {
+  const read = async (path: string): Promise<MemoryFile | undefined> => {
     const key = keyOf(path)
     if (key === prefix) return undefined
     const { exists, value, version } = await space.text(key).get()
-    return exists ? { value, version } : undefined
+    return exists ? { key, value, version } : undefined
   }
   /** Returns the files at a path, which may name a file or a directory. */
-  const filesAt = async (path: string): Promise<readonly { readonly key: string; readonly value: string }[]> => {
-    const key = keyOf(path)
-    const files: { readonly key: string; readonly value: string }[] = []
+  const filesAt = async (path: string): Promise<readonly MemoryFile[]> => {
     const file = await read(path)
-    if (file !== undefined) files.push({ key, value: file.value })
-    for await (const { key: childKey, value } of space.entries(`${key}/`)) {
-      if (typeof value === 'string') files.push({ key: childKey, value })
+    const files = file === undefined ? [] : [file]
+    for await (const { key, value, version } of space.entries(`${keyOf(path)}/`)) {
+      if (typeof value === 'string') files.push({ key, value, version })
     }
     return files
   }
@@ -117,19 +121,13 @@ export function memoryFiles(space: ClientSpace): MemoryFiles {
     },
     async insert({ path, insert_line: line, insert_text: text }) {
       const key = writableKeyOf(path)
-      for (let tries = 1; ; tries++) {
+      await untilUnchanged(async () => {
         const file = await read(path)
         if (file === undefined) throw missing(path)
         const { at, inserted } = planInsertion(file.value, line, text)
-        try {
-          await space.as({ basedOn: file.version, allowRaces: true }).text(key).insert(at, inserted).durable
-          return `The file ${path} has been edited.`
-        } catch (error) {
-          // Retry after a version mismatch. It means that another agent edited the file first, so the line's offset
-          // must be computed again.
-          if (!(error instanceof SkeinError && error.code === 'version_mismatch') || tries === maxAttempts) throw error
-        }
-      }
+        await space.as({ basedOn: file.version, allowRaces: true }).text(key).insert(at, inserted).durable
+      })
+      return `The file ${path} has been edited.`
     },
     async delete({ path }) {
       if (writableKeyOf(path) === prefix) throw new Error(`${root} itself cannot be deleted`)
@@ -144,17 +142,37 @@ export function memoryFiles(space: ClientSpace): MemoryFiles {
       const [old, fresh] = [writableKeyOf(from), writableKeyOf(to)]
       if (old === prefix || fresh === prefix) throw new Error(`${root} itself cannot be renamed`)
       if (`${fresh}/`.startsWith(`${old}/`)) throw new Error(`${to} is inside ${from}`)
-      const files = await filesAt(from)
-      if (files.length === 0) throw missing(from)
-      if ((await filesAt(to)).length > 0) throw new Error(`The destination ${to} already exists`)
-      await space.transact((tx) => {
-        for (const { key, value } of files) {
-          tx.text(fresh + key.slice(old.length)).replace('', value)
-          tx.delete(key)
-        }
-      }).durable
+      const moved = (key: string): string => fresh + key.slice(old.length)
+      await untilUnchanged(async () => {
+        const files = await filesAt(from)
+        if (files.length === 0) throw missing(from)
+        if ((await filesAt(to)).length > 0) throw new Error(`The destination ${to} already exists`)
+        const basedOn = Object.fromEntries(
+          files.flatMap(({ key, version }) => [
+            [key, version],
+            [moved(key), ''],
+          ]),
+        )
+        await space.as({ basedOn }).transact((tx) => {
+          for (const { key, value } of files) {
+            tx.text(moved(key)).replace('', value)
+            tx.delete(key)
+          }
+        }).durable
+      })
       return `Successfully renamed ${from} to ${to}`
     },
+  }
+}
+
+/** Repeats `attempt` while another agent changes a file between its read and its write. */
+async function untilUnchanged(attempt: () => Promise<void>): Promise<void> {
+  for (let tries = 1; ; tries++) {
+    try {
+      return await attempt()
+    } catch (error) {
+      if (!(error instanceof SkeinError && error.code === 'version_mismatch') || tries === maxAttempts) throw error
+    }
   }
 }
 
@@ -168,7 +186,7 @@ function withLineNumbers(text: string, [from = 1, to = -1]: readonly number[] = 
 }
 
 /** Lists directories and files up to two levels deep, each with its total size. */
-function formatListing(path: string, files: readonly { readonly key: string; readonly value: string }[]): string {
+function formatListing(path: string, files: readonly MemoryFile[]): string {
   const base = path.replace(/\/$/, '')
   const sizes = new Map([[base, 0]])
   for (const { key, value } of files) {
