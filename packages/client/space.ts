@@ -235,8 +235,7 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   }
 
   /** Like `entries`, with a large entry in several parts. Use `exportLines` instead. */
-  async *entryParts(prefix: string): AsyncGenerator<EntryPart, void, void> {
-    const limit = limits.pageItems
+  async *entryParts(prefix: string, limit: number = limits.pageItems): AsyncGenerator<EntryPart, void, void> {
     for await (const { entries } of this.access.pages('list', { prefix, limit })) {
       for (const entry of entries) {
         const { key, type, isLarge } = entry

@@ -24,10 +24,9 @@ export {
   importLines,
   lineText,
   partsOf,
-  planImport,
+  runImport,
   type EntryPart,
-  type ExistenceCheck,
-  type ImportStep,
+  type ImportTarget,
 } from '../handles/jsonl-export-import.ts'
 export { checkLiveQuery, isLiveQuery, restartToken, type LiveQueryRequest } from '../handles/live-query.ts'
 export { keepPresent } from '../handles/presence-keepalive.ts'

@@ -9,15 +9,7 @@ import { rm, stat } from 'node:fs/promises'
 import { once } from 'node:events'
 import { addAbortSignal } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import {
-  importCount,
-  lineText,
-  partsOf,
-  planImport,
-  type EntryPart,
-  type ExistenceCheck,
-  type ImportStep,
-} from '@skein/core/handles'
+import { importCount, lineText, partsOf, runImport, type EntryPart, type ImportTarget } from '@skein/core/handles'
 import { pagesOf, responseTimeoutMs, type Client } from '../http-client.ts'
 import { readLines } from '../read-files.ts'
 import {
@@ -32,6 +24,8 @@ import {
 import { localOption } from './entries.ts'
 import { spacesOf } from './fleet-status.ts'
 import { fetchSpacesNotHeld, warnOfSpacesNotHeld } from './spaces-not-held.ts'
+
+const maxListedRejections = 20
 
 export const exportImportCommands: readonly Command[] = [
   {
@@ -99,12 +93,12 @@ export const exportImportCommands: readonly Command[] = [
     name: 'import',
     summary: 'import entries from JSON Lines, in the format of `export`',
     description:
-      'Reads FILE or standard input. Each line is {"space", "key", "type", "value"}. Existing entries are left unchanged, and make the command exit with 1 unless you pass --skip or --replace. Claims, budgets and keys under .skein/ are not imported. They are reported, as is any other loss that the lines show, and also make it exit with 1.',
+      'Reads FILE or standard input. Each line is {"space", "key", "type", "value"}. Existing entries are left unchanged, and make the command exit with 1 unless you pass --skip or --replace. Claims, budgets, keys under .skein/ and entries that a rule rejects in any order are not imported. They are reported, as is any other loss that the lines show, and also make it exit with 1.',
     args: [{ name: 'FILE', optional: true }],
     options: {
       space: { placeholder: 'SPACE', help: 'Import everything into this space.' },
       skip: { help: 'Skip existing entries.' },
-      replace: { help: 'Replace existing entries.' },
+      replace: { help: 'Replace existing entries, except for texts and docs.' },
     },
     examples: ['skein import all.jsonl', 'skein import --replace all.jsonl', 'skein import --space copy < all.jsonl'],
     run: importLines,
@@ -159,12 +153,8 @@ async function importLines(call: Call): Promise<CommandResult> {
   }
   try {
     const options = { ...(into !== undefined && { into }), replace }
-    const areThere: ExistenceCheck = (space, keys) => checkExisting(client, space, keys)
-    for await (const steps of planImport(texts(), options, areThere, count)) {
-      await writeAll(client, steps)
-      // Do not count the most recently read line as written yet. A large entry is split into several operations, and
-      // some of them may be in the next batch.
-      written = count.lines - 1
+    for await (written of runImport(texts(), options, targetOf(client), count)) {
+      if (call.stop.aborted && written < count.lines - 1) break
       const share = sizeBytes === undefined || sizeBytes === 0 ? '' : `, ${Math.round((100 * bytesRead) / sizeBytes)} %`
       call.screen.progress(`${count.entries} entries${share}`)
     }
@@ -174,7 +164,7 @@ async function importLines(call: Call): Promise<CommandResult> {
     // Explain how to resume with the remaining lines.
     const rest =
       error instanceof SkeinError && error.code !== 'file_failed'
-        ? malformedLineHint(error)
+        ? [malformedLineHint(error), ...describeRejected(count.rejected)].join('\n')
         : `${report.hint}${written > 0 ? `\n${partialImportHint(written, count.lines)}` : ''}`
     throw new (error instanceof UnreachableError ? UnreachableError : CommandRejectedError)(
       report.code,
@@ -182,7 +172,7 @@ async function importLines(call: Call): Promise<CommandResult> {
       rest,
     )
   }
-  const { entries, skipped, leftOut, warnings } = count
+  const { entries, skipped, leftOut, warnings, rejected } = count
   const left = Object.entries(leftOut).map(([type, total]) => `${countText(total, 'entry', 'entries')} of type ${type}`)
   const notes = [
     ...(left.length > 0 ? [`not imported: ${left.join(', ')}`] : []),
@@ -195,7 +185,8 @@ async function importLines(call: Call): Promise<CommandResult> {
           `already present, and left unchanged: ${countText(skipped, 'entry', 'entries')}. Use --replace to replace them.`,
         ]
       : []),
-    ...(call.stop.aborted ? [`stopped after line ${count.lines}`] : []),
+    ...describeRejected(rejected),
+    ...(call.stop.aborted ? [`stopped after line ${written < count.lines - 1 ? written : count.lines}`] : []),
   ]
   return {
     data: count,
@@ -203,6 +194,15 @@ async function importLines(call: Call): Promise<CommandResult> {
     note: notes.join('\n'),
     ok: notes.length === 0,
   }
+}
+
+function describeRejected(rejected: ReturnType<typeof importCount>['rejected']): readonly string[] {
+  const listed = rejected.slice(0, maxListedRejections)
+  const more = rejected.length - listed.length
+  return [
+    ...listed.map(({ key, line, message }) => `not imported: ${oneLine(key)} on line ${line}: ${oneLine(message)}`),
+    ...(more > 0 ? [`not imported: ${countText(more, 'further entry', 'further entries')}, which --json lists`] : []),
+  ]
 }
 
 function malformedLineHint({ details }: SkeinError): string {
@@ -215,16 +215,28 @@ function partialImportHint(written: number, lines: number): string {
   return `Lines 1 to ${written} were written, and possibly others up to line ${lines}. Import the whole input again with --skip. If line ${written + 1} or ${lines} belongs to a large entry, check that the entry is complete.`
 }
 
-/** Maximum number of concurrent existence checks. */
+/** Maximum number of concurrent reads of an import. */
 const maxConcurrentRequests = 16
 
-async function checkExisting(client: Client, space: string, keys: readonly string[]): Promise<readonly boolean[]> {
-  const results: boolean[] = []
-  for (let offset = 0; offset < keys.length; offset += maxConcurrentRequests) {
-    const batch = keys.slice(offset, offset + maxConcurrentRequests)
-    results.push(...(await Promise.all(batch.map((key) => exists(client, space, key)))))
-  }
+async function mapKeys<Result>(keys: readonly string[], read: (key: string) => Promise<Result>): Promise<Result[]> {
+  const results: Result[] = []
+  for (let offset = 0; offset < keys.length; offset += maxConcurrentRequests)
+    results.push(...(await Promise.all(keys.slice(offset, offset + maxConcurrentRequests).map(read))))
   return results
+}
+
+function targetOf(client: Client): ImportTarget {
+  return {
+    has: (space, keys) => mapKeys(keys, (key) => exists(client, space, key)),
+    typesOf: (space, keys) =>
+      mapKeys(keys, async (prefix) => (await client.call('list', { space, prefix, limit: 1 })).entries[0]?.type),
+    async write(space, steps) {
+      const operations = steps.map(({ key, type, operation }) =>
+        operation.op === 'delete' ? { key, ...operation } : { key, type, ...operation },
+      )
+      await client.call('transact', { space, operations })
+    },
+  }
 }
 
 async function exists(client: Client, space: string, key: string): Promise<boolean> {
@@ -238,16 +250,6 @@ async function exists(client: Client, space: string, key: string): Promise<boole
     if (error instanceof CommandRejectedError && error.code === 'not_found') return false
     if (error instanceof CommandRejectedError && error.code === 'response_too_large') return true
     throw error
-  }
-}
-
-/** Writes a batch of import steps. A transaction covers only one space, so each space gets its own transaction. */
-async function writeAll(client: Client, steps: readonly ImportStep[]): Promise<void> {
-  for (const [space, spaceSteps] of Map.groupBy(steps, (step) => step.space)) {
-    const operations = spaceSteps.map(({ key, type, operation }) =>
-      operation.op === 'delete' ? { key, ...operation } : { key, type, ...operation },
-    )
-    await client.call('transact', { space, operations })
   }
 }
 
