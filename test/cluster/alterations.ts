@@ -515,6 +515,11 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     suite: 'editors',
     edits: [{ file: 'src/documents/driver/room.ts', from: 'const adoptionMs = ', to: 'const adoptionMs = 1000 * ' }],
   },
+  'unreported-rewrite': {
+    description: 'reports no conflict for the edits of a text that another node has deleted and written again',
+    suite: 'editors',
+    edits: [{ file: 'src/conflicts/detect/rewritten-documents.ts', from: 'if (note === undefined)', to: 'if (true)' }],
+  },
   'full-replica-sets': {
     description: 'a space remembers only its first 64 replicas, and ignores a deletion by any other',
     suite: 'simulation',

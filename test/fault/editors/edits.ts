@@ -19,11 +19,11 @@ function element(name: string, ...children: (Y.XmlElement | Y.XmlText)[]): Y.Xml
 const paragraph = (text: string): Y.XmlElement => element('paragraph', new Y.XmlText(text))
 
 /** Returns a document of 18 paragraphs, of which every third pair is nested in a quotation. */
-export function template(): Y.Doc {
+export function template(prefix: string): Y.Doc {
   const doc = new Y.Doc()
   let count = 0
   for (let index = 0; index < 9; index++) {
-    const pair = [0, 1].map(() => paragraph(`w${++count} w${++count} w${++count} `))
+    const pair = [0, 1].map(() => paragraph(`${prefix}${++count} ${prefix}${++count} ${prefix}${++count} `))
     bodyOf(doc).push(index % 3 === 1 ? [element('blockquote', ...pair)] : pair)
   }
   return doc

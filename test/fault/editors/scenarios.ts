@@ -1,8 +1,9 @@
 /** Who edits in a session, and what goes wrong meanwhile. To add a scenario, add an entry to `scenarios`. */
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { exportLines, importLines } from '../../../src/index.ts'
 import { nodes, until, type Session } from './session.ts'
-import type { Role } from './writers.ts'
+import { storedText, type Role } from './writers.ts'
 
 export interface Scenario {
   readonly description: string
@@ -115,6 +116,51 @@ export const scenarios: Readonly<Record<string, Scenario>> = {
       session.note(`confirms that node ${node} received a snapshot`)
     },
   },
+  rewrite: {
+    description: 'an agent deletes the document and writes it again, while a partitioned node has writers',
+    roles: everyone,
+    async play(session) {
+      const { random } = session
+      await session.edit(() => sleep(random.below(600)))
+      const cutOff = await isolate(session, random.pick(['reset', 'blackhole'] as const))
+      const node = (cutOff + 1) % nodes.length
+      // A client that keeps its copy would bring the old document back, which the guarantees state.
+      await session.leave(session.writers.filter((writer) => writer.node !== cutOff))
+      await until(async () => {
+        const texts = await Promise.all(
+          nodes.filter((each) => each !== cutOff).map((each) => storedText(session, each)),
+        )
+        return texts[0] === texts[1] ? undefined : 'the two connected nodes differ'
+      })
+      await session.edit(async () => {
+        await sleep(random.below(400))
+        await session.delete(node)
+        await sleep(random.below(400))
+        await session.create(node, 'v')
+        await sleep(random.below(400))
+      })
+      await session.leave(session.writers)
+      session.note('ends the partition')
+      await session.fleet.heal()
+      await session.join(everyone.slice(0, 3).map((role) => ({ ...role, name: `new${role.name}` })))
+      await session.edit(() => pause(session))
+    },
+  },
+  import: {
+    description: 'an earlier export replaces the space while all edit, perhaps in a partition',
+    roles: everyone,
+    play: (session) =>
+      session.edit(async () => {
+        const { fleet, random, space } = session
+        const lines = await Array.fromAsync(exportLines(fleet.member(random.pick(nodes)).handle, { spaces: [space] }))
+        if (random.chance(0.5)) await isolate(session, 'reset')
+        await pause(session)
+        await replace(session, lines)
+        // A client that keeps its copy hides a loss, by sending that again.
+        for (const writer of session.writers) writer.die()
+        await replace(session, lines)
+      }),
+  },
   medley: {
     description: 'several of the above in one document, which lives long enough to be compacted',
     roles: everyone,
@@ -126,6 +172,13 @@ export const scenarios: Readonly<Record<string, Scenario>> = {
 }
 
 const pause = ({ random }: Session): Promise<void> => sleep(400 + random.below(600))
+
+async function replace(session: Session, lines: readonly string[]): Promise<void> {
+  const node = session.random.pick(nodes)
+  session.note(`imports at node ${node}`)
+  await importLines(session.fleet.member(node).handle, lines, { replace: true })
+  await pause(session)
+}
 
 async function roam({ random, writers }: Session): Promise<void> {
   for (let step = 0; step < 10; step++) {

@@ -41,16 +41,39 @@ export class Session implements Stage {
     this.record({ actor: 'fleet', action })
   }
 
-  /** Creates the document, and spreads the writers over the nodes. */
+  /** Creates the document, and lets the writers join. */
   async start(roles: readonly Role[]): Promise<void> {
-    const doc = template()
-    const inserted = plainText(bodyOf(doc))
     await this.fleet.awaitFullMesh()
-    await this.fleet.member(0).handle.space(this.space).text(key).update(Y.encodeStateAsUpdate(doc))
+    await this.create(0, 'w')
+    await this.join(roles)
+  }
+
+  /** Writes the template, whose words begin with `prefix`. */
+  async create(node: number, prefix: string): Promise<void> {
+    const doc = template(prefix)
+    const inserted = plainText(bodyOf(doc))
+    await this.fleet.member(node).handle.space(this.space).text(key).update(Y.encodeStateAsUpdate(doc))
     this.record({ actor: 'template', action: 'is saved', inserted, acknowledged: markersIn(inserted) })
+  }
+
+  async delete(node: number): Promise<void> {
+    const deleted = markersIn(await storedText(this, node))
+    await this.fleet.member(node).handle.space(this.space).delete(key)
+    this.record({ actor: `an agent at node ${node}`, action: 'deletes the document', deleted })
+  }
+
+  /** Spreads new writers over the nodes. */
+  async join(roles: readonly Role[]): Promise<void> {
     await this.fleet.converged({ timeoutMs })
     for (const [index, role] of roles.entries()) await this.#join(role, index % nodes.length)
     await this.#untilEqual()
+  }
+
+  /** Ends these writers once their edits are saved, as if they closed their windows. */
+  async leave(writers: readonly Writer[]): Promise<void> {
+    const isSaving = ({ isSaved, role }: Writer): boolean => !isSaved && role.client !== 'yjs'
+    await until(async () => (writers.some(isSaving) ? 'a writer is never told that its edits are saved' : undefined))
+    for (const writer of writers) writer.die()
   }
 
   /** Lets all writers edit while `faults` runs. `revising` is the share of edits that are not typing. */
@@ -84,8 +107,11 @@ export class Session implements Stage {
       const versions: string[] = []
       for await (const { id } of conflicts.list({ space: this.space })) {
         ids.add(id)
-        for (const { sides } of (await conflicts.get(id))?.passages ?? [])
-          versions.push(...sides.map(({ text }) => text))
+        const conflict = await conflicts.get(id)
+        for (const { sides } of conflict?.passages ?? []) versions.push(...sides.map(({ text }) => text))
+        // The edits of a deleted document have no passage.
+        const edits = conflict?.kind === 'delete' ? conflict.sides.flatMap(({ values }) => values) : []
+        versions.push(...edits.map(({ value }) => JSON.stringify(value)))
       }
       passages.push(versions.join('\n'))
     }
