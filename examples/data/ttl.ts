@@ -4,7 +4,7 @@ import { openNode } from 'skein'
 
 await using node = await openNode({ memory: true })
 const cache = node.space('cache')
-const expiring = cache.as({ agent: 'agent-7', ttlMs: 30 })
+const expiring = cache.as({ agent: 'agent-7', ttlMs: 2_000 })
 
 expiring.register('kept').set('old')
 cache.register('kept').set('new') // overwritten by a value that stays
