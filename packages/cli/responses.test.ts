@@ -257,7 +257,7 @@ test('an import reports existing entries, unless an option says what to do with 
   })
   const more: Partial<Call> = { client: () => client }
   const incr = { type: 'counter', op: 'incr', by: 1 }
-  const note = 'already present, and left unchanged: 1 entry. Use --replace to replace them.'
+  const note = 'already present, and left unchanged: 1 entry. Use --replace to replace all but texts and docs.'
   expect(await runCommand(['import', from], more)).toMatchObject({ text: '1 entry written', note, ok: false })
   expect(posted.splice(0)).toEqual([{ key: 'new', ...incr }])
   expect(await runCommand(['import', '--skip', from], more)).toMatchObject({ text: '1 entry written', ok: true })

@@ -137,8 +137,21 @@ test('[R66] a log of several transactions waits for its parents as a whole, and 
   await using node = await openNode({ memory: true })
   const space = await withRules(node, 's')
   const items = Array.from({ length: 7_000 }, (_, at) => (at === 3_500 ? { at, user: 1 } : { at }))
-  await importLines(node, [line('audit', items, 'log'), line('user/1', { email: 'a' })])
+  await expect(importLines(node, [line('audit', items, 'log')])).rejects.toThrow('or only in part')
+  await importLines(node, [line('audit', items, 'log'), line('user/1', { email: 'a' })], { replace: true })
   expect(space.log('audit').get().value).toEqual(items)
+})
+
+test('[R66] an import whose input fails leaves no half of a doc', async () => {
+  await using node = await openNode({ memory: true })
+  const fields = Object.fromEntries(Array.from({ length: 30 }, (_, at) => [`field${at}`, at]))
+  function* lines(): Generator<string> {
+    for (let at = 0; at < 495; at++) yield line(`a/${at}`, at, 'register')
+    yield line('plan', fields, 'doc')
+    throw new Error('the pipe broke')
+  }
+  await expect(importLines(node, lines())).rejects.toThrow('the pipe broke')
+  expect([node.space('s').has('a/494'), node.space('s').has('plan')]).toEqual([true, false])
 })
 
 test('[R66] the entries that a rule rejects in any order are named, and all others are written', async () => {

@@ -1,7 +1,7 @@
 /**
  * Writes the steps of an import in an order that the rules of the space accept. An export is sorted by key, so a child may
  * come before its parent, and a debit before the credit that covers it. A transaction that a rule rejects therefore waits
- * in memory until the input has ended. It is then tried again: first as it was, and then entry by entry.
+ * in memory until the input has ended. It is then tried again: as it was, then in halves, and then entry by entry.
  */
 import { asFields, asString, type Value } from '../base/encoding/value.ts'
 import { limits } from '../base/limits.ts'
@@ -13,12 +13,16 @@ export interface ImportStep {
   readonly type: string
   readonly operation: Readonly<Record<string, unknown>> & { readonly op: string }
   readonly line: number
+  /** The position among the steps of its entry. Step 0 is the deletion of what the entry replaces. */
+  readonly index: number
 }
 
-/** An entry that a rule or a limit has kept from being imported. Of a large one, the lines before `line` were written. */
+/** An entry that a rule or a limit has kept from being imported. */
 export interface RejectedEntry extends Pick<ImportStep, 'space' | 'key' | 'line'> {
   readonly code: string
   readonly message: string
+  /** The entry is large, and its first part was written. */
+  readonly isIncomplete: boolean
 }
 
 /** Writes one transaction, and resolves once it is durable. */
@@ -66,15 +70,17 @@ export class ImportWriter {
   async #add(space: string, steps: readonly ImportStep[]): Promise<void> {
     const ready = steps.filter(({ key }) => !this.isWaiting(space, key))
     const rejection = ready.length === 0 ? undefined : await this.#try(space, ready)
-    // Only the node knows what a transaction costs. A deletion stays with the write that replaces the entry.
-    const middle = steps.findIndex((_, at) => at >= steps.length / 2 && steps[at - 1]?.operation.op !== 'delete')
-    if (rejection?.code === 'too_large' && middle > 0) {
+    // Only the node knows what a transaction costs.
+    const middle = rejection?.code === 'too_large' ? middleOf(steps) : undefined
+    if (middle !== undefined) {
       await this.#add(space, steps.slice(0, middle))
       return this.#add(space, steps.slice(middle))
     }
     const group: WaitingEntry[] = []
     for (const [key, part] of Map.groupBy(steps, (step) => step.key)) {
       const earlier = this.#waiting.get(entryName(space, key))
+      // A later line may replace the entry.
+      if (part[0]?.index === 0) earlier?.parts.splice(0)
       if (earlier !== undefined) earlier.parts.push(part)
       else if (rejection !== undefined) group.push({ space, key, parts: [part] })
     }
@@ -94,8 +100,7 @@ export class ImportWriter {
       }
       groups = rejected
     }
-    // Otherwise an entry with many references would be tried once for each of them.
-    for (const entry of this.#waiting.values()) yield void (await this.#tryTogether([entry]))
+    for (const group of groups) yield* this.#writeHalves(group)
     const rejections = new Map<WaitingEntry, Rejection>()
     for (let before = Infinity; this.#waiting.size < before;) {
       before = this.#waiting.size
@@ -103,8 +108,17 @@ export class ImportWriter {
       for (const entry of this.#waiting.values()) if (!rejections.has(entry)) yield* this.#writeAlone(entry, rejections)
     }
     return Array.from(rejections, ([{ space, key, parts }, { code, message }]) => {
-      return { space, key, line: parts[0]?.[0]?.line ?? 0, code, message }
+      const { line, index } = parts[0]?.[0] as ImportStep
+      return { space, key, line, code, message, isIncomplete: index > 1 }
     }).sort((a, b) => a.line - b.line)
+  }
+
+  async *#writeHalves(entries: readonly WaitingEntry[]): AsyncGenerator<void, void, void> {
+    const middle = entries.length >> 1
+    for (const half of middle === 0 ? [] : [entries.slice(0, middle), entries.slice(middle)]) {
+      if ((await this.#tryTogether(half)) !== undefined) yield* this.#writeHalves(half)
+      yield
+    }
   }
 
   /** Writes an entry after the waiting ones that its rejections name. Entries that name each other go in one transaction. */
@@ -154,6 +168,14 @@ export class ImportWriter {
       return { code, message, other: asString(asFields(details)['other']) }
     }
   }
+}
+
+/** Returns where to split a transaction: between two entries if it has several, and never after a deletion. */
+function middleOf(steps: readonly ImportStep[]): number | undefined {
+  const positions = [...steps.keys()].slice(1)
+  const betweenEntries = positions.filter((at) => steps[at]?.key !== steps[at - 1]?.key)
+  const possible = betweenEntries.length > 0 ? betweenEntries : positions.filter((at) => steps[at - 1]?.index !== 0)
+  return possible[possible.length >> 1]
 }
 
 export function entryName(space: string, key: string): string {

@@ -139,6 +139,7 @@ async function importLines(call: Call): Promise<CommandResult> {
   let bytesRead = 0
   /** The input lines up to this line number are known to have been written to the node. */
   let written = 0
+  const hasWaitingLines = (): boolean => written < count.lines - 1
   const texts = async function* (): AsyncGenerator<string, void, void> {
     try {
       for await (const text of readLines(input)) {
@@ -154,7 +155,7 @@ async function importLines(call: Call): Promise<CommandResult> {
   try {
     const options = { ...(into !== undefined && { into }), replace }
     for await (written of runImport(texts(), options, targetOf(client), count)) {
-      if (call.stop.aborted && written < count.lines - 1) break
+      if (call.stop.aborted && hasWaitingLines()) break
       const share = sizeBytes === undefined || sizeBytes === 0 ? '' : `, ${Math.round((100 * bytesRead) / sizeBytes)} %`
       call.screen.progress(`${count.entries} entries${share}`)
     }
@@ -182,11 +183,14 @@ async function importLines(call: Call): Promise<CommandResult> {
     ),
     ...(skipped > 0 && !skip
       ? [
-          `already present, and left unchanged: ${countText(skipped, 'entry', 'entries')}. Use --replace to replace them.`,
+          `already present, and left unchanged: ${countText(skipped, 'entry', 'entries')}. Use --replace to replace all but texts and docs.`,
         ]
       : []),
     ...describeRejected(rejected),
-    ...(call.stop.aborted ? [`stopped after line ${written < count.lines - 1 ? written : count.lines}`] : []),
+    ...(call.stop.aborted ? [`stopped after line ${count.lines}`] : []),
+    ...(call.stop.aborted && hasWaitingLines()
+      ? ['Some entries were still waiting for others. Import the whole input again with --skip.']
+      : []),
   ]
   return {
     data: count,
@@ -200,7 +204,10 @@ function describeRejected(rejected: ReturnType<typeof importCount>['rejected']):
   const listed = rejected.slice(0, maxListedRejections)
   const more = rejected.length - listed.length
   return [
-    ...listed.map(({ key, line, message }) => `not imported: ${oneLine(key)} on line ${line}: ${oneLine(message)}`),
+    ...listed.map(
+      ({ key, line, message, isIncomplete }) =>
+        `${isIncomplete ? 'imported only in part, so delete it before you try again' : 'not imported'}: ${oneLine(key)} on line ${line}: ${oneLine(message)}`,
+    ),
     ...(more > 0 ? [`not imported: ${countText(more, 'further entry', 'further entries')}, which --json lists`] : []),
   ]
 }
@@ -212,7 +219,7 @@ function malformedLineHint({ details }: SkeinError): string {
 }
 
 function partialImportHint(written: number, lines: number): string {
-  return `Lines 1 to ${written} were written, and possibly others up to line ${lines}. Import the whole input again with --skip. If line ${written + 1} or ${lines} belongs to a large entry, check that the entry is complete.`
+  return `Lines 1 to ${written} were written, and possibly others up to line ${lines}. Import the whole input again with --skip. If line ${written + 1} or ${lines} belongs to a large entry, first delete that if it is incomplete.`
 }
 
 /** Maximum number of concurrent reads of an import. */
@@ -229,7 +236,10 @@ function targetOf(client: Client): ImportTarget {
   return {
     has: (space, keys) => mapKeys(keys, (key) => exists(client, space, key)),
     typesOf: (space, keys) =>
-      mapKeys(keys, async (prefix) => (await client.call('list', { space, prefix, limit: 1 })).entries[0]?.type),
+      mapKeys(keys, async (key) => {
+        const { entries } = await client.call('list', { space, prefix: key, limit: 1 })
+        return entries.find((entry) => entry.key === key)?.type
+      }),
     async write(space, steps) {
       const operations = steps.map(({ key, type, operation }) =>
         operation.op === 'delete' ? { key, ...operation } : { key, type, ...operation },
