@@ -206,6 +206,28 @@ test('[EF6] a named resource that an operator finds while another node removes i
   expect(await here.state()).toBe('done')
 })
 
+test('[EF6] a rejection on one side does not change the key of a call that is in doubt on the other', async () => {
+  const { here, there, partition, heal } = await openShops()
+  await here.tasks.add(machine, rental)
+  await partition()
+  await here.work(machine, { error: 'not now', isRejected: true })
+  const { idempotencyKey } = await there.work(machine, { error: 'connection reset' })
+  await heal()
+  expect(await here.take(machine)).toMatchObject({ idempotencyKey })
+})
+
+test('[EF6] calls that are in doubt under two keys are escalated, and one receipt does not answer for both', async () => {
+  const { here, there, partition, heal } = await openShops()
+  await here.tasks.add(machine, rental)
+  await partition()
+  await here.work(machine, { error: 'not now', isRejected: true })
+  for (const { work } of [here, there]) await work(machine, { error: 'connection reset' })
+  await heal()
+  await expect.poll(() => here.tasks.next(['machine']).then(() => here.reason()), { timeout: 20_000 }).toBe('unknown')
+  await here.tasks.decide(machine, 'done m1')
+  expect(await here.reason()).toBe('duplicate_effect')
+})
+
 test('[EF6] one receipt does not answer for the calls of both sides, if the provider has no keys', async () => {
   const { here, there, partition, heal } = await openShops()
   await here.tasks.add(machine, { ...rental, effect: {} })
