@@ -12,6 +12,7 @@ import type { MemoryRow } from './read-write-memories.ts'
 import { pathOf } from '../../src/crdt/cell-model-and-merge.ts'
 import { record } from '../../src/crdt/types/record.ts'
 import { defineSpace } from '../../src/index.ts'
+import { mergeRecord } from '../../src/node/api/transaction.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
@@ -325,4 +326,18 @@ test('a flood of facts from restricted tokens hides no true facts, and is marked
   }
   const listed = (await ada('GET', '/v1/memory/memory?about=eve')).body['memories'] as readonly MemoryRow[]
   expect(listed.every(({ isUnconfirmed }) => isUnconfirmed)).toBe(true)
+})
+
+test('a memory that has expired since it was read is written whole, even before the node has removed it', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  const space = node.space('memory')
+  const before = { value: { city: 'Oslo', language: 'en' } }
+  const after = { value: { city: 'Lima', language: 'en' } }
+  space.record('profile').set(before)
+  space.record('profile').replace(before, { ttlMs: 2 })
+  const version = space.version('profile')
+  // The node gets no turn in which to remove the values.
+  for (const startMs = Date.now(); Date.now() < startMs + 5;);
+  space.atomically((tx) => mergeRecord(tx, 'profile', { version, before, after }))
+  expect(space.record('profile').get().value).toEqual(after)
 })
