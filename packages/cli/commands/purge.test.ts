@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest'
+import { defineSpace } from '../../../src/index.ts'
 import { skein } from '../../../test/support/cli/cli.test-kit.ts'
+import { runCommand } from '../../../test/support/cli/run-command.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
+import { Client } from '../http-client.ts'
 
 test('[PU8] a purge that leaves a budget under its prefix fails, and only the budget counts as an entry', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
@@ -43,4 +46,41 @@ test('[PU11] a purge of desired state says that the audit log keeps it, and no o
   expect((await purge('wants')).err).not.toContain(note)
   expect((await purge('--prefix', 'wa', '--dry-run')).err).toContain(note)
   expect(await purge('want/role/x')).toMatchObject({ code: 0, err: expect.stringContaining(note) as string })
+})
+
+test('[PU16] a purge names the conflicts that it reopens, and its dry run those that it may', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const { conflicts } = it.node
+  const space = it.node.space('shop')
+  for (const [show, seats] of Object.entries({ full: 4, tight: 3 }))
+    for (let seat = 1; seat <= seats; seat++) space.record(`seat/${show}-${seat}`).set({ show })
+  for (const key of ['pair-1', 'pair-2', 'trio-1', 'trio-2', 'trio-3'])
+    space.record(`user/${key}`).set({ name: key.slice(0, 4) })
+  space.record('order/orphan').set({ customer: 'gone' })
+  const rules = [
+    { rule: 'reference', prefix: 'order/', field: 'customer', to: 'customer/' },
+    { rule: 'bound', prefix: 'seat/', by: ['show'], count: true, max: 2 },
+    { rule: 'unique', prefix: 'user/', field: 'name' },
+  ] as const
+  it.node.space('shop', defineSpace({ rules }))
+  const open = () => Array.fromAsync(conflicts.list())
+  await expect.poll(open).toHaveLength(5)
+  const ids = new Map<string | undefined, string>()
+  for (const { id, revision, keys } of await open()) {
+    ids.set(/\/(\w+)/.exec(keys.toSorted().at(-1) ?? '')?.[1], id)
+    await conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+  }
+  const client = new Client({ node: it.server.url, token: undefined, agent: undefined })
+  const named = async (key: string, ...words: readonly string[]): Promise<string[]> => {
+    const { note = '' } = (await runCommand(['purge', 'shop', key, ...words], { client: () => client })) ?? {}
+    return [...ids].flatMap(([name = '', id]) => (note.includes(id) ? name : []))
+  }
+  const keys = ['seat/full-1', 'seat/tight-1', 'user/pair-1', 'user/trio-1', 'customer/gone']
+  const inTurn = (...words: readonly string[]) => Array.fromAsync(keys, (key) => named(key, ...words))
+  expect(await inTurn('--dry-run')).toEqual([['full'], ['tight'], [], ['trio'], ['orphan']])
+  expect(await open()).toEqual([])
+  expect(await inTurn()).toEqual([['full'], [], [], ['trio'], ['orphan']])
+  expect(new Set((await open()).map(({ id }) => id))).toEqual(
+    new Set([ids.get('full'), ids.get('trio'), ids.get('orphan')]),
+  )
 })

@@ -29,14 +29,25 @@ function auditNote(isKeptInAudit: boolean | undefined): string {
   return 'not purged: the audit log of each node keeps desired state, drift and repairs, with their fields'
 }
 
+function reopenedNote(ids: readonly string[] | undefined, isDryRun: boolean): string {
+  if (ids === undefined) return ''
+  return `conflicts that lose their decisions, and ${isDryRun ? 'may reopen' : 'have reopened'}: ${ids.join(', ')}. A policy may then decide them`
+}
+
 function dryRunResult(result: ResponseOf<'purgeAll'>): CommandResult {
-  const { matched, keys, sparedBudgets, keptTasks, isKeptInAudit } = result
+  const { matched, keys, sparedBudgets, keptTasks, isKeptInAudit, reopenedConflicts } = result
   const unlisted = matched > keys.length ? `, of which ${keys.length} are listed` : ''
   const summary = `dry run: would purge ${countText(matched, 'entry', 'entries')}${unlisted}`
   return {
-    data: { matched, keys, sparedBudgets, keptTasks, isKeptInAudit },
+    data: { matched, keys, sparedBudgets, keptTasks, isKeptInAudit, reopenedConflicts },
     text: { columns: ['key'], rows: keys.map((key) => [key]), none: 'no keys' },
-    note: [summary, sparedNote(sparedBudgets), keptNote(keptTasks), auditNote(isKeptInAudit)]
+    note: [
+      summary,
+      sparedNote(sparedBudgets),
+      keptNote(keptTasks),
+      auditNote(isKeptInAudit),
+      reopenedNote(reopenedConflicts, true),
+    ]
       .filter(Boolean)
       .join('\n'),
     ok: matched > 0,
@@ -47,7 +58,7 @@ export const purgeCommand: Command = {
   name: 'purge',
   summary: 'erase an entry, or all under a prefix, from all nodes, with the history',
   description:
-    'Deletes the entries, and makes every node remove their values from history and files. That includes entries that are already deleted. An effect keeps its state without its values, so that it is not repeated. Fails if nothing matches, if an effect has begun and not finished, or if an unfinished workflow needs a step. Waits for the other nodes, and exits with 1 while a member has not finished, or if a budget, which cannot be deleted, remains under a prefix. A purge does not affect backups, exports, desired state in the audit log, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
+    'Deletes the entries, and makes every node remove their values from history and files. That includes entries that are already deleted. An effect keeps its state without its values, so that it is not repeated. It names the conflicts that reopen, because their decisions quote a purged entry. Fails if nothing matches, if an effect has begun and not finished, or if an unfinished workflow needs a step. Waits for the other nodes, and exits with 1 while a member has not finished, or if a budget, which cannot be deleted, remains under a prefix. A purge does not affect backups, exports, desired state in the audit log, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
   args: [{ name: 'SPACE' }, { name: 'KEY', optional: true }],
   options: {
     prefix: {
@@ -76,21 +87,14 @@ export const purgeCommand: Command = {
     const client = call.client()
     const timeoutMs = parseDurationArgument(call.text('timeout') ?? '60s', 's')
     let report: Report
-    let matched: number | undefined
-    let sparedBudgets: number | undefined
-    let keptTasks: number | undefined
-    let isKeptInAudit: boolean | undefined
+    let result: Partial<ResponseOf<'purgeAll'>> = {}
     if (call.has('status')) report = await client.call('purgedAll', selection)
     else {
       const dryRun = call.has('dry-run')
       const request = { ...selection, dryRun, force: call.has('force'), timeoutMs: 0, reason: call.text('reason') }
-      const result = await client.call('purgeAll', request, { timeoutMs: longRequestTimeoutMs })
-      if (dryRun) return dryRunResult(result)
-      report = result
-      matched = result.matched
-      sparedBudgets = result.sparedBudgets
-      keptTasks = result.keptTasks
-      isKeptInAudit = result.isKeptInAudit
+      const purged = await client.call('purgeAll', request, { timeoutMs: longRequestTimeoutMs })
+      if (dryRun) return dryRunResult(purged)
+      report = result = purged
       const untilMs = performance.now() + timeoutMs
       while (pendingNodes(report).length > 0 && performance.now() < untilMs && !call.stop.aborted) {
         call.screen.progress(`waiting for ${pendingNodes(report).join(', ')}`)
@@ -104,6 +108,7 @@ export const purgeCommand: Command = {
         }
       }
     }
+    const { matched, sparedBudgets, keptTasks, isKeptInAudit, reopenedConflicts } = result
     const { done, waiting, unreachable = [] } = report
     if (done.length + waiting.length === 0) {
       const note = 'To see the status of a purge, give exactly its key and prefixes.'
@@ -116,9 +121,25 @@ export const purgeCommand: Command = {
     const absent =
       unreachable.length === 0 ? '' : `unreachable, and purged only when they return: ${unreachable.join(', ')}`
     return {
-      data: { matched, sparedBudgets, keptTasks, isKeptInAudit, done, waiting, unreachable: report.unreachable },
+      data: {
+        matched,
+        sparedBudgets,
+        keptTasks,
+        isKeptInAudit,
+        reopenedConflicts,
+        done,
+        waiting,
+        unreachable: report.unreachable,
+      },
       text,
-      note: [sparedNote(sparedBudgets), keptNote(keptTasks), auditNote(isKeptInAudit), late, absent]
+      note: [
+        sparedNote(sparedBudgets),
+        keptNote(keptTasks),
+        auditNote(isKeptInAudit),
+        reopenedNote(reopenedConflicts, false),
+        late,
+        absent,
+      ]
         .filter(Boolean)
         .join('\n'),
       ok: done.length > 0 && waiting.length === 0 && sparedBudgets === undefined,

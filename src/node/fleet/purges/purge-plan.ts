@@ -19,7 +19,7 @@ import { decodeReplaced } from '../../../replica/log/replaced-values.ts'
 import type { WriteOptions } from '../../../replica/replica.ts'
 import type { Space } from '../../../replica/space.ts'
 import type { NodeCore } from '../../driver/node-core-interface.ts'
-import type { NodeHooks, RemnantOf } from '../../hooks.ts'
+import type { NodeHooks, PurgedWith, RemnantOf } from '../../hooks.ts'
 import type { EntryScans } from '../../storage/entry-scans.ts'
 
 // With keys of the maximum length, these keep a record below `limits.valueBytes` and a delta below `limits.deltaBytes`.
@@ -52,6 +52,7 @@ export interface PurgePlan extends KeySelection {
   readonly remnantBytes: ReadonlyMap<string, number>
   /** Why the purge must be forced, for each such match. */
   readonly objections: readonly string[]
+  reopenedConflicts(this: void, isWritten: boolean): readonly string[]
 }
 
 type Author = Omit<WriteOptions, 'nowMs'>
@@ -79,10 +80,13 @@ export async function planPurge(
   const upTo = new Map(needsLog ? space.vector : [])
   const keys = new Set(selection.keys.flatMap((key) => [key, ...allSidecarsOf(node, space, key)]))
   const prefixes = [...selection.prefixes, ...selection.prefixes.map(winsKey)]
+  const ofComponents: PurgedWith[] = []
   for (const hooks of node.hooks) {
     const own = await hooks.purgedWith?.(space, selection)
-    for (const key of own?.keys ?? []) keys.add(key)
-    prefixes.push(...(own?.prefixes ?? []))
+    if (own === undefined) continue
+    ofComponents.push(own)
+    for (const key of own.keys) keys.add(key)
+    prefixes.push(...own.prefixes)
   }
 
   const searched = { keys: [...keys], prefixes: selection.prefixes }
@@ -130,6 +134,7 @@ export async function planPurge(
     spared,
     remnantBytes,
     objections,
+    reopenedConflicts: (isWritten) => ofComponents.flatMap((own) => own.reopenedConflicts?.(isWritten) ?? []),
   }
 }
 
