@@ -1,11 +1,12 @@
 /** What the log says about one entry during an incident, indexed by cell. */
 import { none } from '../base/collections/short-lists.ts'
 import { equalBytes } from '../base/encoding/bytes.ts'
-import { hasDot, type Sibling } from '../crdt/cell-model-and-merge.ts'
+import { hasDot, hasExpired, type Sibling } from '../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../crdt/change-set.ts'
 import type { CellWrite, ClearEntry } from '../crdt/delta.ts'
 import { dotName } from '../crdt/dot-codec.ts'
 import { encloses, overlapping, type Field } from '../crdt/field-overlap.ts'
+import { timeToMs } from '../crdt/hybrid-clock.ts'
 import { numberIn, type NumberSource } from '../crdt/number-changes.ts'
 import { counter, decodeTotals } from '../crdt/types/counter.ts'
 import { log } from '../crdt/types/log.ts'
@@ -176,7 +177,8 @@ export class EntryHistory {
   readonly pushedOut: CellValue[] = []
   /** The agent's appends to a log, and the undos of that log. */
   readonly #ownLogChanges: IncidentChange[] = []
-  readonly #damagedExpiries = new Set<number>()
+  /** By the time of expiry, the change in which the agent set that lifetime. */
+  readonly #damagedExpiries = new Map<number, IncidentChange>()
   readonly #byOrigin = new Map<OriginId, IncidentChange[]>()
   readonly #cells = new Map<string, CellHistory>()
   /** The writes of other agents to the fields of a record. */
@@ -270,14 +272,30 @@ export class EntryHistory {
 
   #note(cell: CellHistory, change: CellChange): void {
     const { value } = change
+    if (value !== undefined && change.supersedes.length === 0) this.#noteExpiryBefore(cell, change.change)
     cell.add(change)
     if (value !== undefined && change.change.role === 'damage' && value.expires > 0)
-      this.#damagedExpiries.add(value.expires)
+      this.#damagedExpiries.set(value.expires, change.change)
     if (value !== undefined && change.change.role === 'other') {
       if (cell.type === record.id && this.#damagedExpiries.has(value.expires)) this.inheritors.set(cell, change)
       else this.inheritors.delete(cell)
     }
     if (change.change.role !== 'other') this.ownCells.add(cell)
+  }
+
+  /**
+   * If a change fills a cell because a lifetime of the agent's has ended, that counts as a removal by the change which set the
+   * lifetime. The node's own removal of the value cannot stand for it, because that may come later or never.
+   */
+  #noteExpiryBefore(cell: CellHistory, later: IncidentChange): void {
+    const seen = [cell.own, cell.others].flatMap(
+      (all) => all.findLast(({ change }) => writerHadSeen(later, change)) ?? none,
+    )
+    const { value } = seen.toSorted((a, b) => a.change.time - b.change.time).at(-1) ?? {}
+    if (value === undefined || !hasExpired(value, timeToMs(later.time))) return
+    const change = this.#damagedExpiries.get(value.expires)
+    if (change !== undefined)
+      cell.add({ type: cell.type, path: cell.path, change, value: undefined, supersedes: [value] })
   }
 
   #remember(field: Field, value: CellValue): CellHistory {
