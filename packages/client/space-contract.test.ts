@@ -140,7 +140,6 @@ function scenarios(kind: Kind): void {
     const invalid: Record<Exclude<keyof AgentUndoOptions, 'signal' | 'since'>, unknown> = {
       by: [1],
       until: 1,
-      lateUntil: Date.now(),
       key: 1,
       prefix: 1,
       amounts: [1],

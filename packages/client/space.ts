@@ -1,6 +1,6 @@
 /** A space over a connection: handles for its entries, transactions, listings and watches. */
 import { limits, SkeinError, type Value } from '@skein/core/base'
-import { checkEnds, checkOptions, checkSince } from '@skein/core/primitives'
+import { checkOptions, checkSince } from '@skein/core/primitives'
 import type {
   PurgeOptions,
   PurgeResult,
@@ -169,12 +169,15 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   /**
    * Reverses what the agents in `by`, which has names or patterns such as `sdr-*`, have written since a time, and keeps
    * the writes of all others. The report lists what a person must check.
-   * It requires `admin`, and is safe to interrupt, and to repeat with the report's `until`. Throws `invalid_operation` if
+   * It requires `admin`, and is safe to interrupt and to repeat. Throws `invalid_operation` if
    * the node's log does not reach back to `since`, or if `until` is missing and the agents have worked again after an undo.
    */
-  async undo({ signal, until, lateUntil, ...request }: AgentUndoOptions): Promise<UndoReport> {
+  async undo({ signal, until, ...request }: AgentUndoOptions): Promise<UndoReport> {
     this.access.checkWaiting()
-    const period = { since: checkSince(request.since), ...checkEnds({ until, lateUntil }) }
+    const period = {
+      since: checkSince(request.since),
+      ...(until !== undefined && { until: checkSince(until, 'until') }),
+    }
     const { agent, reason } = this.access.settings
     return call(this.access.session, 'undo', { ...request, ...period, space: this.name, agent, reason }, signal)
   }

@@ -205,6 +205,18 @@ test('[M59] a pick deletes the other fact, and ends the mark', async () => {
   await expect.poll(() => marks(site), eventually).toEqual(bothDisputed)
 })
 
+test("[UN11] an undo lists the fact that a pick has deleted in favour of the agent's, until it is added again", async () => {
+  const site = await open()
+  await site.add(bob, lima)
+  await changeMemories(site.service, local, { space, agent: 'rogue', memories: [{ about: bob, text: oslo }] })
+  await expect.poll(() => marks(site), eventually).toEqual(bothDisputed)
+  await site.decide({ kind: 'pick', side: 'rogue' })
+  const undo = () => site.node.space(space).undo({ by: 'rogue', since: 0 })
+  expect((await undo()).review).toMatchObject([{ key: entryOf(bob, keyOfText(lima)), cause: 'lost', writer: 'ada' }])
+  await site.add(bob, lima)
+  expect([(await undo()).review, await marks(site)]).toEqual([[], [lima]])
+})
+
 test('[M59] a dismissal keeps both facts without a mark, even if one is stated again', async () => {
   const site = await disputed()
   await site.decide({ kind: 'dismiss' })

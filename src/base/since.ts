@@ -11,17 +11,3 @@ export function checkSince(since: number | Date, name: string = 'since'): number
   const example = 'such as Date.now() - 600_000 for ten minutes ago'
   throw invalid(name, `must be a Date or a time in milliseconds since the epoch, ${example}, not ${String(since)}`)
 }
-
-/** Converts the ends of an undo's period, where they are given. */
-export function checkEnds({
-  until,
-  lateUntil,
-}: { readonly [End in 'until' | 'lateUntil']?: number | Date | undefined }): {
-  readonly until?: number
-  readonly lateUntil?: number
-} {
-  return {
-    ...(until !== undefined && { until: checkSince(until, 'until') }),
-    ...(lateUntil !== undefined && { lateUntil: checkSince(lateUntil, 'lateUntil') }),
-  }
-}

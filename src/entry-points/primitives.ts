@@ -21,7 +21,7 @@ export {
 export { warnOnce } from '../base/async/warn-once.ts'
 export { anyVersion, versionsOf, type EntryVersions } from '../base/based-on-validation.ts'
 export { checkNames, checkOptions } from '../base/check-options.ts'
-export { checkEnds, checkSince } from '../base/since.ts'
+export { checkSince } from '../base/since.ts'
 export { splitIntoRequests } from '../base/collections/request-batches.ts'
 export {
   binaryString,

@@ -9,7 +9,7 @@
 import type { Arguments } from '../crdt/argument-validators.ts'
 import { checkOptions } from '../base/check-options.ts'
 import type { Value } from '../base/encoding/value.ts'
-import { checkEnds, checkSince } from '../base/since.ts'
+import { checkSince } from '../base/since.ts'
 import type { AuthoredText, NamedVersion } from '../crdt/crdt-type-interface.ts'
 import type { BudgetState, BudgetValue } from '../crdt/types/budget/budget.ts'
 import type { ClaimState } from '../crdt/types/claim.ts'
@@ -567,7 +567,7 @@ export class AnyText<Kind extends HandleResults> extends AnyHandle<Kind, string>
     return this.run('undo', {
       agent,
       ...(since !== undefined && { since: checkSince(since) }),
-      ...checkEnds({ until }),
+      ...(until !== undefined && { until: checkSince(until, 'until') }),
     })
   }
 }

@@ -3,10 +3,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { cluster } from '@skein/testing/cluster'
 import { expect, onTestFinished, test } from 'vitest'
 import { revocationKey, revocationSpace } from '../base/reserved-keys.ts'
-import type { Delta } from '../crdt/delta.ts'
-import { ticksPerMs } from '../crdt/hybrid-clock.ts'
 import { openNode, type AgentUndoOptions, type SkeinError, type SpaceHandle, type UndoReport } from '../index.ts'
-import { IncidentEnd } from './incident-end.ts'
+import { parseUndoReason } from './undo-agent.ts'
 
 /** Returns a time that is after all writes so far, and before all later ones. */
 async function nextMs(): Promise<number> {
@@ -57,7 +55,8 @@ async function incident() {
 
 const withFix = [{ a: 'good', b: 'fixed' }, 1, 'good fixed', 'ready']
 const withoutFix = [{ a: 'good', b: 'good' }, 0, 'good', 'cancelled']
-const fixed = ['r', 'n', 't', '.skein/task/invoice/1'].map((key) => ({ key, cause: 'after_end' }))
+/** The report of a perfect undo, which counts the work of the fixed release. */
+const besideFix = { complete: true, review: [], afterEnd: { changes: 4 } }
 const listed = ({ review }: UndoReport): string[] => review.map(({ key, cause }) => `${key} ${cause}`)
 
 /** Returns the end that the refusal names. */
@@ -81,7 +80,7 @@ test.each([
   // A relative start, such as 10m, has passed the first undo when the command is typed again.
   await refused(undo({ since: laterStart }))
   for (const until of [first.until, named])
-    expect(await undo({ until })).toMatchObject({ counts: { restored: 0 }, review: fixed, afterEnd: { changes: 4 } })
+    expect(await undo({ until })).toMatchObject({ ...besideFix, counts: { restored: 0 } })
   expect(await state()).toEqual(withFix)
 })
 
@@ -90,7 +89,7 @@ test('[UN7] a first undo keeps the work after its end, and so does every later o
   const until = new Date(await nextMs())
   await work()
   await revoke()
-  expect(await undo({ until })).toMatchObject({ review: fixed, complete: true })
+  expect(await undo({ until })).toMatchObject(besideFix)
   await refused(undo())
   await undo({ by: 'undo:w-1' })
   await undo({ until })
@@ -110,16 +109,13 @@ test('[UN7] an undo in one space protects the later work in another, and its end
   expect(['bad', 'fixed'].map((key) => memory.read(key)?.value)).toEqual([undefined, 1])
 })
 
-test('[UN7] a space in which the agents wrote only after the end is named, and an undo there lists that', async () => {
+test('[UN7] a space in which the agents wrote only after the end awaits no undo', async () => {
   const { node, since, undo } = await incident()
   const { until } = await undo()
   const memory = node.space('memory')
-  memory.as({ agent: 'w-1' }).register('late').set(1)
-  expect((await undo({ until })).otherSpaces).toEqual(['memory'])
-  const report = await memory.undo({ by: 'w-*', since, until })
-  expect(listed(report)).toEqual(['late after_end'])
-  await memory.undo({ by: 'w-*', since, until: report.afterEnd?.until })
+  memory.as({ agent: 'w-1' }).register('fixed').set(1)
   expect((await undo({ until })).otherSpaces).toEqual([])
+  expect(await memory.undo({ by: 'w-*', since, until })).toMatchObject({ review: [], afterEnd: { changes: 1 } })
 })
 
 test('[UN7] a first undo without an end is refused if the agents have worked since their revocation', async () => {
@@ -130,13 +126,12 @@ test('[UN7] a first undo without an end is refused if the agents have worked sin
   expect(await state()).toEqual(withFix)
 })
 
-test('[UN7] what a revoked rogue without a token writes after the preview is listed', async () => {
+test('[UN7] a preview names no end, so a revoked rogue that goes on without a token is not taken for a fixed release', async () => {
   const { undo, work, revoke, state } = await incident()
   await revoke()
-  const { until } = await undo({ dryRun: true })
+  expect((await undo({ dryRun: true })).until).toBeUndefined()
   await work()
-  const { review, afterEnd } = await undo({ until })
-  expect(review).toMatchObject(fixed)
+  const { afterEnd } = await undo({ until: await refused(undo()), dryRun: true })
   await undo({ until: afterEnd?.until })
   expect(await state()).toEqual(withoutFix)
 })
@@ -172,15 +167,28 @@ test('[UN7] an end that is earlier than that of an undo is refused until that is
   expect(['r', 'n'].map((key) => space.read(key)?.value)).toEqual(withFix.slice(0, 2))
 })
 
-test('[UN7] a rogue that went on until it was revoked is listed, and undone with a later end', async () => {
+test('[UN7] an earlier end is accepted if it selects the same writes', async () => {
+  const { undo } = await incident()
+  const until = await nextMs()
+  await undo()
+  expect(await undo({ until })).toMatchObject({ complete: true, counts: { restored: 0 } })
+})
+
+test('[UN7] an end that has not come yet does not commit later undos to the work of a fixed release', async () => {
+  const { undo, work, state } = await incident()
+  const { until } = await undo({ until: Date.now() + 60_000 })
+  await work()
+  expect(await undo({ until })).toMatchObject(besideFix)
+  expect(await state()).toEqual(withFix)
+})
+
+test('[UN7] a rogue that went on until it was revoked is counted, and undone with a later end', async () => {
   const { undo, work, revoke, state } = await incident()
-  expect((await undo({ dryRun: true })).until).toBeUndefined()
   const { until } = await undo()
   await work()
   await revoke()
   await refused(undo())
-  const { review, afterEnd } = await undo({ until })
-  expect(review).toMatchObject(fixed)
+  const { afterEnd } = await undo({ until })
   await undo({ until: afterEnd?.until })
   expect(await state()).toEqual(withoutFix)
 })
@@ -197,91 +205,87 @@ test('[UN7] a second incident is undone, and a repetition of the first does not 
   expect(await state()).toEqual(withoutFix)
 })
 
-test.each([0, 1])('[UN8] late writes are listed, and undone up to their own end, on host %i', async (host) => {
-  await using fleet = await cluster(2, { node: { durability: 'memory' } })
-  const [present, absent] = fleet.nodes.map((node) => node.space('s')) as [SpaceHandle, SpaceHandle]
-  const write = async (space: SpaceHandle, key: string, agent = 'w-1'): Promise<number> => {
-    space.as({ agent }).register(key).set(1)
-    return nextMs()
-  }
-  const since = await nextMs()
-  await write(present, 'bad')
-  await fleet.converged()
-  await fleet.partition([0], [1], { mode: 'reset' })
-  await write(absent, 'bad/unseen')
-  const { until, complete } = await present.undo({ by: 'w-*', since, timeoutMs: 100 })
-  expect(complete).toBe(false)
-  await nextMs()
-  await write(present, 'fixed/present')
-  const lateUntil = await write(absent, 'bad/late', 'w-2')
-  await write(absent, 'fixed/late')
-  await fleet.heal()
-  await fleet.awaitFullMesh()
-  await fleet.converged()
-  await write(absent, 'fixed/healed')
+test.each([0, 1])(
+  '[UN8] the operator gives the end if a host was absent and took later writes, on host %i',
+  async (host) => {
+    await using fleet = await cluster(2, { node: { durability: 'memory' } })
+    const [present, absent] = fleet.nodes.map((node) => node.space('s')) as [SpaceHandle, SpaceHandle]
+    const write = async (space: SpaceHandle, key: string, agent = 'w-1'): Promise<number> => {
+      space.as({ agent }).register(key).set(1)
+      return nextMs()
+    }
+    const since = await nextMs()
+    await write(present, 'bad')
+    await fleet.converged()
+    await fleet.partition([0], [1], { mode: 'reset' })
+    await write(absent, 'bad/unseen')
+    const first = await present.undo({ by: 'w-*', since, timeoutMs: 100 })
+    expect([first.complete, first.until]).toEqual([false, undefined])
+    await nextMs()
+    const until = await write(absent, 'bad/late', 'w-2')
+    await write(absent, 'fixed')
+    await fleet.heal()
+    await fleet.awaitFullMesh()
+    await fleet.converged()
 
-  const space = host === 0 ? present : absent
-  const undo = (options: Partial<AgentUndoOptions>): Promise<UndoReport> => space.undo({ by: 'w-*', since, ...options })
-  const keys = async (): Promise<string[]> =>
-    (await Array.fromAsync(space.entries(''))).map(({ key }) => key).filter((key) => !key.startsWith('.'))
-  await refused(undo({}))
-  const repeated = await undo({ until })
-  expect(listed(repeated)).toEqual([
-    'bad/late late',
-    'fixed/late late',
-    'fixed/present after_end',
-    'fixed/healed after_end',
-  ])
-  expect(await keys()).toEqual(['bad/late', 'fixed/healed', 'fixed/late', 'fixed/present'])
-  for (const end of [repeated.afterEnd?.lateUntil, Date.now()])
-    expect((await undo({ until, lateUntil: end, dryRun: true })).changes.map(({ key }) => key)).toEqual([
-      'bad/late',
-      'fixed/late',
-    ])
-  const last = await undo({ until, lateUntil })
-  expect([last.complete, ...last.review.map(({ cause }) => cause)]).toEqual([
-    true,
-    'after_end',
-    'after_end',
-    'after_end',
-  ])
-  await refused(undo({ until }), /late writes/)
-  expect(await keys()).toEqual(['fixed/healed', 'fixed/late', 'fixed/present'])
-})
+    const space = host === 0 ? present : absent
+    const undo = (options: Partial<AgentUndoOptions>): Promise<UndoReport> =>
+      space.undo({ by: 'w-*', since, ...options })
+    const keys = async (): Promise<string[]> =>
+      (await Array.fromAsync(space.entries(''))).map(({ key }) => key).filter((key) => !key.startsWith('.'))
+    const suggested = await refused(undo({}))
+    expect(await undo({ until: suggested })).toMatchObject({ afterEnd: { changes: 2 } })
+    expect(await keys()).toEqual(['bad/late', 'fixed'])
+    expect(await undo({ until })).toMatchObject({ complete: true, review: [], afterEnd: { changes: 1 } })
+    await refused(undo({ until: suggested }), /earlier undo covered/)
+    expect(await keys()).toEqual(['fixed'])
+  },
+)
 
-test('[UN7] a repetition without an end is refused if the agents have worked only on a host that was absent', async () => {
+test('[UN7] an end may precede that of an incomplete undo, for a fixed release on the host that was absent', async () => {
   await using fleet = await cluster(2, { node: { durability: 'memory' } })
   const [present, absent] = fleet.nodes.map((node) => node.space('s')) as [SpaceHandle, SpaceHandle]
   const since = await nextMs()
   present.as({ agent: 'w-1' }).register('bad').set(1)
   await fleet.converged()
   await fleet.partition([0], [1], { mode: 'reset' })
-  await present.undo({ by: 'w-1', since, timeoutMs: 100 })
-  await nextMs()
+  const until = await nextMs()
   absent.as({ agent: 'w-1' }).register('fixed').set(1)
+  await nextMs()
+  await present.undo({ by: 'w-1', since, timeoutMs: 100 })
   await fleet.heal()
   await fleet.awaitFullMesh()
   await fleet.converged()
-  const until = await refused(present.undo({ by: 'w-1', since }))
-  expect(listed(await present.undo({ by: 'w-1', since, until }))).toEqual(['fixed late'])
+  expect(await present.undo({ by: 'w-1', since, until })).toMatchObject({ complete: true, review: [] })
+  expect(['bad', 'fixed'].map((key) => present.has(key))).toEqual([false, true])
 })
 
-test('[UN8] a write that follows an undo is after the end, even if a slow clock dates it earlier', () => {
-  const end = new IncidentEnd({ sinceMs: 0, untilMs: 900_000, lateUntilMs: undefined }, () => true)
-  const delta = (origin: string, seq: number, atMs: number, rest: object = {}): Delta =>
-    ({ origin, seq, time: atMs * ticksPerMs, agent: 'w-1', context: [], ...rest }) as unknown as Delta
-  const [damage, fix] = [
-    delta('slow', 1, 100_000),
-    delta('slow', 2, 200_000, { context: [{ origin: 'fast', seq: 1 }] }),
+test('[UN7] the end of an undo of Skein 0.11 is the later of its two', () => {
+  const reasons = [
+    'by ada: x, until 9,',
+    'until 2, covered 2, incomplete, by ada',
+    'until 2, late until 3, covered 2, by ada',
   ]
-  const undo = delta('fast', 1, 900_000, { agent: 'undo:w-1', reason: 'since 0, covered 100001, by ada' })
-  for (const [position, each] of [damage, undo, fix].entries()) end.observe(each, position)
-  expect([damage, fix].map((write) => end.includes(write))).toEqual([true, false])
+  expect(reasons.map((reason) => parseUndoReason(`since 1, ${reason}`)?.untilMs)).toEqual([Infinity, 2, 3])
+})
+
+test('[UN7] the expiry of a restored value does not make an undo forget its end', async () => {
+  const { space, undo, work } = await incident()
+  space.register('cache').set('good', { ttlMs: 3_000 })
+  space.as({ agent: 'w-1' }).register('cache').set('BAD')
+  const until = await nextMs()
+  await work()
+  await undo({ until })
+  await expect
+    .poll(async () => (await space.history('cache')).map(({ reason }) => reason), { timeout: 30_000 })
+    .toContain('expired')
+  await refused(undo())
+  expect(await undo({ until })).toMatchObject(besideFix)
 })
 
 test('an end must follow the start, and a reversal has none', async () => {
   const { since, undo } = await incident()
-  for (const options of [{ until: since - 1 }, { lateUntil: since }, { by: 'undo:w-1', until: since }])
+  for (const options of [{ until: since - 1 }, { by: 'undo:w-1', until: since }])
     await expect(undo(options)).rejects.toMatchObject({ code: 'invalid_argument' })
 })
 

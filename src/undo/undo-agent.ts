@@ -9,14 +9,16 @@ import { timeToMs } from '../crdt/hybrid-clock.ts'
 /** The `damage` is what must go. A `repair` is an earlier undo of it, and an undo of that repair is damage again. */
 export type Role = 'damage' | 'repair' | 'other'
 
-export type AgentWrite = Pick<Sibling, 'origin' | 'seq' | 'time' | 'agent'>
+export type AgentWrite = Pick<Sibling, 'time' | 'agent'>
 
-/** The duration of an incident. `incident-end.ts` defines its end. */
+/**
+ * The duration of an incident. The agents' writes from its end on count as those of any other agent, since a fixed release
+ * may have returned under the same names.
+ */
 export interface Period {
   readonly sinceMs: number
-  /** Infinity if no end is given. */
+  /** Infinity if it has no end, like the reversal of an undo. */
   readonly untilMs: number
-  readonly lateUntilMs: number | undefined
 }
 
 export function undoAgentOf(by: string): string {
@@ -37,20 +39,15 @@ export class UndoneAgents {
   readonly agents: readonly string[]
   /** The only agent is an earlier undo. */
   readonly isReversal: boolean
-  /** Reports whether a write of one of the agents precedes the end of the incident. */
-  readonly precedesEnd: (write: AgentWrite) => boolean
+  /** The end of the incident. */
+  readonly untilMs: number
   readonly #members: ReadonlySet<string>
   readonly #agentsOf: (name: string) => readonly string[]
   readonly #overlaps = new Map<string, boolean>()
 
   /** `agentsOf` returns the agents of an earlier undo, given its `name`. */
-  constructor(
-    name: string,
-    agents: readonly string[],
-    agentsOf: (name: string) => readonly string[],
-    precedesEnd: (write: AgentWrite) => boolean,
-  ) {
-    this.precedesEnd = precedesEnd
+  constructor(name: string, agents: readonly string[], agentsOf: (name: string) => readonly string[], untilMs: number) {
+    this.untilMs = untilMs
     this.name = name
     this.agents = agents
     this.isReversal = name.startsWith(undoAgentPrefix)
@@ -72,7 +69,7 @@ export class UndoneAgents {
 
 /** Returns the role of a write in an undo of `by`. */
 export function roleOf(write: AgentWrite, by: UndoneAgents): Role {
-  return by.has(write.agent) && !by.precedesEnd(write) ? 'other' : roleOfName(write.agent, by)
+  return by.has(write.agent) && timeToMs(write.time) >= by.untilMs ? 'other' : roleOfName(write.agent, by)
 }
 
 export function roleOfName(agent: string, by: UndoneAgents): Role {
@@ -94,24 +91,10 @@ export function isUndoOf(agent: string, by: UndoneAgents): boolean {
 /** So many characters of an operator's reason always fit beside the times and the name. */
 const maxQuotedLength = 250
 
-/** What the reason of each write says about its undo. */
-export interface RecordedScope extends Period {
-  /** The earliest `until` that selects the same writes. Reversals, and undos before 0.11, do not state it. */
-  readonly coveredMs: number | undefined
-  readonly hasAbsentHosts: boolean
-}
-
-export function undoReason(scope: RecordedScope, operator: string, reason: string | undefined): string {
-  const { sinceMs, untilMs, lateUntilMs, coveredMs, hasAbsentHosts } = scope
-  const parts = [
-    `since ${sinceMs}`,
-    untilMs < Infinity && `until ${untilMs}`,
-    lateUntilMs !== undefined && `late until ${lateUntilMs}`,
-    coveredMs !== undefined && `covered ${coveredMs}`,
-    hasAbsentHosts && 'incomplete',
-  ]
+export function undoReason({ sinceMs, untilMs }: Period, operator: string, reason: string | undefined): string {
+  const end = untilMs === Infinity ? '' : `, until ${untilMs}`
   const quoted = reason === undefined ? '' : `: ${reason.slice(0, maxQuotedLength).toWellFormed()}`
-  return `${parts.filter(Boolean).join(', ')}, by ${operator}${quoted}`
+  return `since ${sinceMs}${end}, by ${operator}${quoted}`
 }
 
 /** Returns the period whose writes an undo reversed, or undefined if the write is none of an undo of `by`. */
@@ -122,20 +105,10 @@ export function periodOfUndo(
   return by.has(agent) || roleOfName(agent, by) === 'other' ? undefined : parseUndoReason(reason)
 }
 
-export function parseUndoReason(reason: string = ''): RecordedScope | undefined {
-  const match =
-    /^since (\d{1,15}),(?: until (\d{1,16}),)?(?: late until (\d{1,16}),)?(?: covered (\d{1,16}),)?( incomplete,)?/.exec(
-      reason,
-    )
-  if (match === null) return undefined
-  const [, since, until, lateUntil, covered, incomplete] = match
-  return {
-    sinceMs: Number(since),
-    untilMs: until === undefined ? Infinity : Number(until),
-    lateUntilMs: lateUntil === undefined ? undefined : Number(lateUntil),
-    coveredMs: covered === undefined ? undefined : Number(covered),
-    hasAbsentHosts: incomplete !== undefined,
-  }
+export function parseUndoReason(reason: string = ''): Period | undefined {
+  // Skein 0.11 could give absent hosts a later end. No undo may end before that one either.
+  const match = /^since (\d{1,15}),(?:(?: late)? until (\d{1,16}),)*/.exec(reason)
+  return match === null ? undefined : { sinceMs: Number(match[1]), untilMs: Number(match[2] ?? Infinity) }
 }
 
 /** A write of an earlier undo of the agent, or of the *reversal* of one. */

@@ -4,7 +4,14 @@ import { expect, onTestFinished, test } from 'vitest'
 import { z } from 'zod'
 import { reservedPrefix } from '../base/reserved-keys.ts'
 import { ticksPerMs } from '../crdt/hybrid-clock.ts'
-import { defineSpace, openNode, type SpaceHandle, type AgentUndoOptions, type UndoReport } from '../index.ts'
+import {
+  defineSpace,
+  openNode,
+  type SkeinError,
+  type SpaceHandle,
+  type AgentUndoOptions,
+  type UndoReport,
+} from '../index.ts'
 
 /** Writes the state from before the incident, and prunes it from the log. */
 async function incident(prepare: (space: SpaceHandle) => unknown, definition = defineSpace({})) {
@@ -27,7 +34,7 @@ async function nextMs(): Promise<number> {
   return Date.now()
 }
 
-/** How the report of an undo differs from that of its preview, while the agent is not revoked. */
+/** How the report of an undo differs from that of its preview. */
 const ofRealRun = { dryRun: false, until: expect.any(Number) as number }
 
 const causesOf = (findings: UndoReport['review']): string[] =>
@@ -602,21 +609,67 @@ test.each([
     if (++passes === pass) for (const key of ['r', 'new']) rogue.register(key).set('fixed')
     return barrier(...args)
   }
-  const { review, until } = await undo()
+  const { complete, until, afterEnd } = await undo()
   expect(['r', 'new', 'other'].map(value)).toEqual(['fixed', 'fixed', undefined])
-  expect(review.filter(({ cause }) => cause === 'after_end').map(({ key }) => key)).toEqual(['r', 'new'])
-  await undo({ until })
+  // It may as well be a rogue that still runs, so the operator must give the end.
+  expect([complete, until, afterEnd?.changes]).toEqual([false, undefined, 2])
+  const { details } = (await undo().catch((error: unknown) => error)) as SkeinError
+  expect(await undo({ until: Number(details['until']) })).toMatchObject({ complete: true, review: [] })
   expect(['r', 'new'].map(value)).toEqual(['fixed', 'fixed'])
 })
 
-test('an agent that keeps writing before the end leaves the undo incomplete', async () => {
+test('a writer that keeps changing the entries leaves the reversal of an undo incomplete', async () => {
   const { node, space, rogue, undo } = await incident(() => undefined)
   rogue.register('r').set(0)
-  // It writes again before each pass.
+  await undo()
+  // The undo that is reversed writes again before each pass.
+  const running = space.withOnly({ agent: 'undo:rogue', allowReservedAgent: true })
   const barrier = node.fleet.barrier.bind(node.fleet)
-  node.fleet.barrier = (...args) => (rogue.register('r').set(space.version('r')), barrier(...args))
-  const report = await undo({ until: Date.now() + 3_600_000 })
-  expect(report).toMatchObject({ complete: false, review: [{ key: 'r', cause: 'changing' }] })
+  node.fleet.barrier = (...args) => (running.register('r').set(space.version('r')), barrier(...args))
+  expect(await undo({ by: 'undo:rogue' })).toMatchObject({ complete: false, review: [{ key: 'r', cause: 'changing' }] })
+})
+
+const untilRemoved = (space: SpaceHandle, key: string): Promise<unknown> =>
+  expect
+    .poll(async () => (await space.history(key)).map(({ reason }) => reason), { timeout: 30_000 })
+    .toContain('expired')
+
+test('[UN1] values that the agent made expire are restored, also if they have expired after the end', async () => {
+  const { space, rogue, undo, value } = await incident((space) => {
+    space.record('record').set({ a: 1, b: 2 })
+    space.register('register').set('right')
+  })
+  const expiring = rogue.as({ ttlMs: 300 })
+  expiring.record('record').replace({ a: 1, b: 'BAD' })
+  expiring.register('register').set('BAD')
+  const until = Date.now() + 1
+  for (const key of ['record', 'register']) await untilRemoved(space, key)
+  expect(await undo({ until })).toMatchObject({ review: [], overwritten: [] })
+  expect(['record', 'register'].map(value)).toEqual([{ a: 1, b: 2 }, 'right'])
+})
+
+test.each([false, true])('[UN1] an amount that has expired is no fresh start (removed: %s)', async (isRemoved) => {
+  const keys = ['refilled', 'refilled by the agent']
+  const { space, rogue, good, undo, value } = await incident((space) =>
+    keys.map((key) => space.record(key).set({ n: 100 })),
+  )
+  for (const key of keys) rogue.record(key).set({ n: 5 }, { ttlMs: 2 })
+  if (isRemoved) for (const key of keys) await untilRemoved(space, key)
+  // The node gets no turn in which to remove the values.
+  else for (const startMs = Date.now(); Date.now() < startMs + 5;);
+  rogue.record('refilled by the agent').set({ n: 7 })
+  await Promise.all(keys.map((key) => add(good, key, 3)))
+  expect(causesOf((await undo({ amounts: ['n'] })).review)).toEqual(['refilled n builds_on'])
+  expect(keys.map(value)).toEqual([{ n: 3 }, { n: 103 }])
+})
+
+test("[UN1] an amount that has expired with the agent's lifetime is listed, even if another agent wrote it last", async () => {
+  const { space, rogue, good, undo } = await incident((space) => space.record('r').set({ n: 100 }))
+  rogue.record('r').set({ n: 5 }, { ttlMs: 500 })
+  await add(good, 'r', 1)
+  await untilRemoved(space, 'r')
+  await add(good, 'r', 3)
+  expect(causesOf((await undo({ amounts: ['n'] })).review)).toEqual(['r n builds_on'])
 })
 
 test('[UN3][UN4] it refuses a time that the log does not reach, and no caller may use its name', async () => {

@@ -167,7 +167,7 @@ class Handles(WithSpace):
         until = self.space.undo(by="sdr-9", since=0).until
         time.sleep(0.01)
         worker.register("fixed").set(1)
-        report = self.space.undo(by="sdr-9", since=0, until=until, late_until=until)
+        report = self.space.undo(by="sdr-9", since=0, until=until)
         self.assertEqual((report.after_end.changes, self.space.register("fixed").get().value), (1, 1))
 
     def test_a_stale_write_is_rejected_with_the_current_value(self):

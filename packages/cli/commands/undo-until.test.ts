@@ -8,7 +8,7 @@ import { runCommand } from '../../../test/support/cli/run-command.ts'
 import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
 import { Client } from '../http-client.ts'
 
-test('[UN7][UN8] the printed commands undo what an absent host took, and keep the work of a fixed release', async () => {
+test('[UN7][UN8] the printed commands undo what an absent host took, and succeed beside a fixed release', async () => {
   await using fleet = await cluster(2, { node: { durability: 'memory' } })
   await using it = await serveNode(fleet.nodes[0])
   const client = new Client({ node: it.server.url, token: undefined, agent: undefined })
@@ -26,36 +26,36 @@ test('[UN7][UN8] the printed commands undo what an absent host took, and keep th
     ' --timeout 100ms',
     '',
   )
-  await write(0, 'fixed')
   await write(1, 'late')
   await fleet.heal()
   await fleet.awaitFullMesh()
   await fleet.converged()
-  await expect(run('undo s --by w --since 10m --yes')).rejects.toThrow(/worked again.* undo until 2\S+Z/)
-
-  const repeated = await run(repeat)
-  expect(repeated).toMatchObject({
-    ok: false,
-    data: {
-      review: [
-        { key: 'late', cause: 'late' },
-        { key: 'fixed', cause: 'after_end' },
-      ],
-    },
-  })
-  const last = await run(printed(await run(printed(repeated, 'preview their undo')), 'To undo'))
-  expect(last).toMatchObject({ ok: false, text: expect.stringContaining('after the end stays: 1 change') as string })
-  expect(await run(printed(last, 'To undo'))).toMatchObject({ data: { counts: { restored: 0, review: 1 } } })
+  // The undo was incomplete, so its command has no end that would hide the late write.
+  const { hint } = (await run(repeat).catch((error: unknown) => error)) as { hint: string }
+  const preview = await run(/: skein (.*)/.exec(hint)?.[1] ?? '')
+  const last = printed(await run(printed(preview, 'preview their undo')), 'To undo')
+  await write(0, 'fixed')
+  await sleep(3)
+  await fleet.nodes[0].space('other').as({ agent: 'w' }).register('fixed').set(1)
+  await fleet.converged()
+  for (const restored of [1, 0])
+    expect(await run(last)).toMatchObject({
+      ok: true,
+      text: expect.stringContaining('after the end stays: 1 change') as string,
+      data: { counts: { restored, review: 0 } },
+    })
   expect(['bad', 'late', 'fixed'].map((key) => fleet.nodes[0].space('s').has(key))).toEqual([false, false, true])
 
-  const [until] = /--until \S+/.exec(repeat) ?? []
+  const [until] = /--until \S+/.exec(hint) ?? []
   expect(await run(`log s --by w ${until}`)).toMatchObject({ data: { items: [{ key: 'bad' }] } })
-  expect(await run(`log ${until} --by w`)).toMatchObject({ data: { spaces: [{ agents: [{ created: 1 }] }] } })
+  expect(await run(`log ${until} --by w`)).toMatchObject({
+    data: { spaces: [{ agents: [] }, { agents: [{ created: 1 }] }] },
+  })
   expect(await run(`log s fixed ${until}`)).toMatchObject({ data: [] })
   await expect(run('log s --until 2h')).rejects.toThrow(/must not precede --since/)
 })
 
-test('[UN7] a refusal prints the command that undoes a write which was in flight at the revocation', async () => {
+test('[UN7] a refusal leads to the command that undoes a write which was in flight at the revocation', async () => {
   await using it = await serveNode(await openNode({ memory: true }))
   const client = new Client({ node: it.server.url, token: undefined, agent: undefined })
   const run = (line = ''): ReturnType<typeof runCommand> => runCommand(line.split(' '), { client: () => client })
@@ -69,7 +69,8 @@ test('[UN7] a refusal prints the command that undoes a write which was in flight
   await space.register('in-flight').set(1)
   await sleep(3)
   const { hint } = (await run('undo s --by w --since 10m').catch((error: unknown) => error)) as { hint: string }
-  const [keep, include] = Array.from(hint.matchAll(/preview: skein (.*)/g), ([, command]) => command)
-  expect(await run(keep)).toMatchObject({ data: { changes: [{ key: 'bad' }] } })
+  const kept = await run(/: skein (.*)/.exec(hint)?.[1])
+  expect(kept).toMatchObject({ data: { changes: [{ key: 'bad' }] } })
+  const [, include] = /preview their undo: skein (.*)/.exec(kept?.note ?? '') ?? []
   expect(await run(`${include} --yes`)).toMatchObject({ ok: true, data: { counts: { restored: 2 } } })
 })

@@ -21,13 +21,13 @@ export function UndoScreen(): VNode {
   const [space = ''] = path
   const { by = '' } = query
   const since = Number(query['since'])
-  const [until, lateUntil] = [query['until'], query['lateUntil']].map((text) => (text ? Number(text) : undefined))
+  const until = query['until'] ? Number(query['until']) : undefined
   const [typed, setTyped] = useState('')
   const [amounts, setAmounts] = useState<readonly string[]>([])
   const [split, setSplit] = useState(false)
   const [state, setState] = useState<{ readonly report?: UndoReport; readonly problem?: Problem }>({})
   const typedAmounts = typed.split(/[\s,]+/).filter(Boolean)
-  const args = { space, by, since, until, lateUntil, amounts, split }
+  const args = { space, by, since, until, amounts, split }
   useEffect(() => {
     let isCancelled = false
     setState({})
@@ -41,8 +41,7 @@ export function UndoScreen(): VNode {
   const running = useQuery('undoProgress', { space }, { everyMs: progressIntervalMs }).value?.running
   const isDone = report?.dryRun === false && report.complete
   const progress = isDone ? undefined : running?.find((each) => String(each.by) === by)
-  if (![since, until ?? 0, lateUntil ?? 0].every(isTime))
-    return html`<${Heading} title="This address names no time to undo from" />`
+  if (![since, until ?? 0].every(isTime)) return html`<${Heading} title="This address names no time to undo from" />`
   const remarks = (report === undefined ? [] : undoRemarks(report)).map(({ isWarning, text }) => [
     isWarning ? 'warn' : 'ok',
     text,
@@ -51,11 +50,9 @@ export function UndoScreen(): VNode {
     report !== undefined &&
     (report.dryRun ? report.counts.restored + report.counts.cancelledTasks > 0 : !report.complete)
   // A repetition must select the same writes.
-  const ends = { until: report?.until ?? until, lateUntil }
-  const period = Object.entries({ since, until: ends.until, 'late-until': lateUntil }).flatMap(([name, ms]) =>
-    ms === undefined ? [] : [`--${name}`, timeText(ms)],
-  )
-  const inQuery = { by, since: String(since), until: ends.until?.toString(), lateUntil: lateUntil?.toString() }
+  const end = report?.until ?? until
+  const period = ['--since', timeText(since), ...(end === undefined ? [] : ['--until', timeText(end)])]
+  const inQuery = { by, since: String(since), until: end?.toString() }
   const options = [...amounts.flatMap((name) => ['--amount', name]), ...(split ? ['--split'] : [])]
   return html`<${Heading}
       title=${report === undefined ? `Undo ${by}` : undoTitle(report, by)}
@@ -75,11 +72,7 @@ export function UndoScreen(): VNode {
               <a class="link" href=${to(['undo', other], inQuery)}>Preview the undo in ${other}</a>
             </p>`,
         )}
-        <${EndField} name="until" label="End of the incident, if the agents have worked since" atMs=${until} />
-        ${
-          (lateUntil ?? report?.afterEnd?.lateUntil) !== undefined &&
-          html`<${EndField} name="lateUntil" label="End on the hosts that were absent" atMs=${lateUntil} />`
-        }
+        <${EndField} atMs=${until} />
         <${TextField}
           id="amounts"
           label="Fields that agents only add to, such as balance, credits"
@@ -97,7 +90,7 @@ export function UndoScreen(): VNode {
           submitLabel=${report?.complete === false && !report.dryRun ? 'Undo again' : 'Undo'}
           isReady=${hasWork && String(typedAmounts) === String(amounts)}
           operation="undo"
-          args=${{ ...args, ...ends }}
+          args=${{ ...args, until: end }}
           done=${(result: UndoReport) => setState({ report: result })}
         />
         <p class="small soft" role="status">${progress && undoProgressText(progress)}</p>
@@ -110,19 +103,18 @@ const isTime = (ms: number): boolean => Number.isSafeInteger(ms) && !Number.isNa
 const timeText = (ms: number): string => new Date(ms).toISOString()
 
 /** A time in the address. Text that is no time is taken out of the field again, so that it cannot pass for an end. */
-function EndField(props: { readonly name: string; readonly label: string; readonly atMs: number | undefined }): VNode {
-  const { name, label, atMs } = props
+function EndField({ atMs }: { readonly atMs: number | undefined }): VNode {
   const shown = atMs === undefined ? '' : timeText(atMs)
   const [typed, setTyped] = useState(shown)
   useEffect(() => setTyped(shown), [shown])
   const apply = (): void => {
     const ms = /^\d{4}-/.test(typed.trim()) ? Date.parse(typed.trim()) : Number.NaN
     if (typed.trim() !== '' && Number.isNaN(ms)) setTyped(shown)
-    else replaceQuery({ [name]: Number.isNaN(ms) ? undefined : String(ms) })
+    else replaceQuery({ until: Number.isNaN(ms) ? undefined : String(ms) })
   }
   return html`<${TextField}
-    id=${name}
-    label=${label}
+    id="until"
+    label="End of the incident, if the agents have worked since"
     placeholder="Such as 2027-01-31T14:05Z"
     value=${typed}
     set=${setTyped}

@@ -41,7 +41,7 @@ import {
 import { groupText, recordsIn, Selection, shownRegister, subjectValues } from './rule-record.ts'
 
 /** Entries that the conflict of a group, or of a whole prefix, names and holds: the youngest. */
-const maxNamedEntries = 16
+export const maxNamedEntries = 16
 
 interface Settings {
   readonly keys?: readonly string[]

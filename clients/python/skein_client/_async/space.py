@@ -109,7 +109,6 @@ class AsyncSpace(HasScope, AsyncEntries):
         by: str | Sequence[str],
         since: int | datetime,
         until: int | datetime | None = None,
-        late_until: int | datetime | None = None,
         key: str | None = None,
         prefix: str | None = None,
         amounts: Sequence[str] = (),
@@ -120,20 +119,17 @@ class AsyncSpace(HasScope, AsyncEntries):
         """
         Reverses what the agents in `by`, which has names or patterns such as `sdr-*`, have written since a datetime,
         or a time in milliseconds since the epoch, and keeps the writes of all others. The report lists what a person
-        must check. It requires `admin`, and is safe to interrupt, and to repeat with the report's `until`.
-        What the agents wrote from `until` on stays. `late_until` is a later end for hosts that an undo found absent.
+        must check. It requires `admin`, and is safe to interrupt and to repeat.
+        What the agents wrote from `until` on stays.
         Fails with the code `invalid_operation` if the log does not reach back to `since`, or if `until` is missing
         and the agents have worked again after a revocation or an undo.
         """
         names = by if isinstance(by, str) else [*by]
         selection = {"by": names, "since": since_ms(since), "key": key, "prefix": prefix}
-        ends = {
-            "until": None if until is None else since_ms(until, "until"),
-            "lateUntil": None if late_until is None else since_ms(late_until, "late_until"),
-        }
+        end = None if until is None else since_ms(until, "until")
         options = {"amounts": names_of(amounts), "split": split, "dryRun": dry_run, "timeoutMs": timeout_ms}
         author = {"agent": self._scope.agent, "reason": self._scope.settings.get("reason")}
-        response = await self._access.request("undo", **selection, **ends, **options, **author)
+        response = await self._access.request("undo", **selection, until=end, **options, **author)
         return types.UndoReport(response)
 
     @listing
