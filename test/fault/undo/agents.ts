@@ -4,6 +4,7 @@
  */
 import type { Prng } from '../../../src/base/prng.ts'
 import { defineSpace, SkeinError } from '../../../src/index.ts'
+import { contestRules } from './contests.ts'
 import { badMark, openingBalance, type AnySpace, type Ledger } from './ledger.ts'
 
 export const nodes = [0, 1, 2] as const
@@ -11,11 +12,18 @@ const cancelled = `${badMark}-cancelled`
 /** `balance` is declared as an amount, and `points` is not. No step leads back from the status of an order. */
 export const definition = defineSpace({
   version: 1,
-  policies: [{ name: 'sums', resolution: 'combine', fields: ['balance'] }],
+  policies: [
+    { name: 'sums', resolution: 'combine', fields: ['balance'] },
+    { name: 'first come', resolution: 'keep-first', rules: contestRules.map(({ rule }) => rule) },
+  ],
   rules: [
     { rule: 'transition', prefix: 'order/', field: 'status', steps: { open: ['paid', cancelled], paid: [cancelled] } },
+    ...contestRules,
   ],
 })
+
+/** The rogue's values expire at once, between the end of the incident and its undo, or during a later undo. */
+const lifetimesMs = [50, 300, 1_000, 3_000]
 
 const sizes = {
   card: 14,
@@ -248,6 +256,7 @@ export class Rogue extends Agent {
     const moved = this.transferOf(amount)
     const one = (...choices: readonly (() => PromiseLike<unknown>)[]): (() => PromiseLike<unknown>) =>
       random.pick(choices)
+    const expiring = space.as({ ttlMs: random.pick(lifetimesMs) })
     const moveMoney = (): PromiseLike<unknown> => {
       for (const [key] of moved) ledger.damaged.add(key)
       return transfer(space, moved, value)
@@ -265,7 +274,13 @@ export class Rogue extends Agent {
       one(
         on(record, (key) => space.record(key).unset(field)),
         on(record, (key) => space.record(key).replace({ junk: value })),
-        on(record, (key) => space.record(key).set({ [field]: value }, { ttlMs: 50 })),
+      ),
+      one(
+        on(record, (key) => expiring.record(key).set({ [field]: value })),
+        on(record, (key) => expiring.record(key).replace({ junk: value })),
+        on(this.key('value'), (key) => expiring.register(key).set(value)),
+        on(this.key('set'), (key) => expiring.set(key).add(value, `item${3 + random.below(3)}`)),
+        on(this.key('account'), (key) => expiring.record(key).set({ balance: amount })),
       ),
       on(this.key('order'), (key) => space.record(key).set({ status: cancelled })),
       on(this.key('card', 'own', 'value'), (key) => space.delete(key)),

@@ -10,6 +10,7 @@ import { prng, type Prng } from '../../../src/base/prng.ts'
 import { SkeinError, type SkeinNode, type AgentUndoOptions, type UndoReport } from '../../../src/index.ts'
 import { banks, definition, GoodAgent, nodes, openBooks, Rogue } from './agents.ts'
 import { auditBanks, combineAccounts } from './banks.ts'
+import { Contests } from './contests.ts'
 import { FixedRelease } from './fixed-release.ts'
 import { judge, Ledger, type AnySpace, type Verdict } from './ledger.ts'
 import { RogueWorker } from './rogue-worker.ts'
@@ -27,6 +28,8 @@ const maxAttempts = 100
 
 export interface IncidentResult extends Verdict {
   readonly goodCalls: number
+  /** The good records that have lost their place to a rogue's. */
+  readonly losers: number
 }
 
 export async function playIncident(seed: number, { daemons = false } = {}): Promise<IncidentResult> {
@@ -52,13 +55,14 @@ class Incident {
   readonly #rogue: Rogue
   readonly #worker: RogueWorker
   readonly #fixed: FixedRelease
+  readonly #contests: Contests
   readonly #workflows: HonestWorkflows
   readonly #violations: string[] = []
   /** The call or restart that is under way on each node. A call's outcome is then always known. */
   readonly #busy: Promise<unknown>[] = nodes.map(() => Promise.resolve())
   #goodGoal = 0
   #since = 0
-  /** The end that the first complete undo has reported. */
+  /** The end that the operator has given, or else the one that the first complete undo has reported. */
   #until: number | undefined
 
   constructor(fleet: Cluster<SkeinClient>, random: Prng, rogues: number) {
@@ -69,6 +73,7 @@ class Incident {
     this.#worker = new RogueWorker(this.#rogue.names.at(-1) ?? '', random.fork(100))
     this.#workflows = new HonestWorkflows(this.#rogue.names[0] ?? '', random.fork(101))
     this.#fixed = new FixedRelease(this.#rogue.names, this.#ledger, random.fork(102))
+    this.#contests = new Contests(this.#rogue.names, random.fork(103))
   }
 
   /** Writes the data, and waits until no log has it any more. */
@@ -114,7 +119,9 @@ class Incident {
     await this.#fleet.converged({ timeoutMs })
     await this.#audit('combining')
     await this.#judge('combining, and undoing again', await this.#undoCompletely())
+    await this.#awaitPolicy()
     const last = await this.#undo(0)
+    this.#violations.push(...(await this.#contests.audit(this.#space(0), last)))
     for (const { command: [noun, verb = '', , id = '', choice] = [] } of last.review)
       if (noun === 'tasks' && verb !== 'show')
         await this.#space(0).tasks.decide(id, choice ?? (verb === 'cancel' ? 'drop' : verb))
@@ -126,7 +133,7 @@ class Incident {
     for (const { key, command: [noun, verb] = [] } of (await this.#undo(0)).review)
       if (noun === 'tasks' && verb !== 'show') this.#violations.push(`${key} is still listed after its command`)
     const goodCalls = this.#good.reduce((sum, { calls }) => sum + calls, 0)
-    return { violations: this.#violations, counts: verdict.counts, goodCalls }
+    return { violations: this.#violations, counts: verdict.counts, goodCalls, losers: this.#contests.losers }
   }
 
   /** An undo without an end must then be refused, on any host. */
@@ -165,6 +172,7 @@ class Incident {
     const rivals = [lone, other].map((node) => this.#good[node] as GoodAgent)
     await fleet.partition([lone], { mode: 'reset' })
     for (const agent of rivals) agent.isRival = true
+    await this.#contests.takePlaces([lone, other], (node, work) => this.#on(node, work))
     await this.#damage()
     await this.#work()
     await this.#restart(random.pick(nodes))
@@ -172,6 +180,8 @@ class Incident {
     for (const agent of rivals) agent.isRival = false
     await Promise.all(this.#busy)
 
+    await sleep(5)
+    if (random.chance(0.6)) this.#until = Date.now()
     this.#goodGoal += goodCallsPerPhase
     // The operator may have found only one of the rogues so far.
     const by = random.pick([this.#rogue.names, this.#rogue.names.slice(0, 1)])
@@ -180,12 +190,21 @@ class Incident {
     ))
       if (complete || absent.length === 0) this.#violations.push('an undo in a partition did not name the absent hosts')
     await fleet.heal()
+    if (random.chance(0.6)) await this.#awaitPolicy()
     if (random.chance(0.5)) return
     const crashed = random.pick(nodes)
     const interrupted = this.#undo(crashed, { signal: AbortSignal.timeout(1_000) }).catch(() => undefined)
     await sleep(random.below(60))
     await this.#restart(crashed)
     await interrupted
+  }
+
+  async #awaitPolicy(): Promise<void> {
+    await this.#fleet.awaitFullMesh()
+    await until('the policy has not decided', 300, async () => {
+      const decided = await Promise.all(this.#fleet.nodes.map((node) => this.#contests.areDecided(node)))
+      return decided.every(Boolean)
+    })
   }
 
   async #damage(): Promise<void> {
@@ -235,10 +254,8 @@ class Incident {
     return report as UndoReport
   }
 
-  /** The rows for the fixed release's work are dropped, so that they excuse no wrong value. */
-  async #undo(node: number, options: Partial<AgentUndoOptions> = {}): Promise<UndoReport> {
-    const report = await this.#space(node).undo({ by: 'rogue-*', since: this.#since, until: this.#until, ...options })
-    return { ...report, review: report.review.filter(({ cause }) => cause !== 'after_end') }
+  #undo(node: number, options: Partial<AgentUndoOptions> = {}): Promise<UndoReport> {
+    return this.#space(node).undo({ by: 'rogue-*', since: this.#since, until: this.#until, ...options })
   }
 
   async #judge(stage: string, report: UndoReport): Promise<Verdict> {

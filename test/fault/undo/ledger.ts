@@ -5,6 +5,7 @@
 import type { SkeinClient } from '../../../packages/client/index.ts'
 import { taskPrefix } from '../../../src/base/reserved-keys.ts'
 import type { UndoReport } from '../../../src/index.ts'
+import { contestPrefix } from './contests.ts'
 
 /** An embedded space has the same methods, and `await` makes their results alike. */
 export type AnySpace = ReturnType<SkeinClient['space']>
@@ -48,9 +49,10 @@ const excuses: ReadonlySet<string> = new Set(['conflict', 'rival', 'created', 't
 export async function judge(space: AnySpace, ledger: Ledger, report: UndoReport): Promise<Verdict> {
   const verdict: Verdict = { violations: [], counts: { right: 0, rightAndListed: 0, listed: 0 } }
   const fail = (problem: string): void => void verdict.violations.push(problem)
-  // `rogue-worker.ts` judges the tasks.
+  // `rogue-worker.ts` judges the tasks, and `contests.ts` its records.
   for (const { key } of report.review)
-    if (!ledger.damaged.has(key) && !key.startsWith(taskPrefix)) fail(`${key} is listed, but was not damaged`)
+    if (!ledger.damaged.has(key) && !key.startsWith(taskPrefix) && !key.startsWith(contestPrefix))
+      fail(`${key} is listed, but was not damaged`)
   for (const key of new Set([...ledger.expected.keys(), ...ledger.damaged])) {
     const { fields, hidden, isDisputed } = await readFields(space, key)
     const listed = report.review.filter((finding) => finding.key === key)

@@ -33,7 +33,7 @@ function parseSettings() {
 }
 
 const { seeds, daemons } = parseSettings()
-const totals = { seeds: seeds.length, failed: 0, goodCalls: 0, right: 0, rightAndListed: 0, listed: 0 }
+const totals = { seeds: seeds.length, failed: 0, goodCalls: 0, losers: 0, right: 0, rightAndListed: 0, listed: 0 }
 const print = (line: string): void => void process.stdout.write(`${line}\n`)
 
 async function playNext(): Promise<void> {
@@ -43,6 +43,7 @@ async function playNext(): Promise<void> {
       const result = await playIncident(seed, { daemons })
       violations = result.violations
       totals.goodCalls += result.goodCalls
+      totals.losers += result.losers
       for (const outcome of ['right', 'rightAndListed', 'listed'] as const) totals[outcome] += result.counts[outcome]
     } catch (error) {
       violations = [(error as Error).stack ?? String(error)]
@@ -59,4 +60,5 @@ print(`${totals.failed} of ${totals.seeds} seeds failed, with ${totals.goodCalls
 print(
   `damaged entries: ${totals.right} right, ${totals.rightAndListed} right but listed, ${totals.listed} wrong and listed`,
 )
+print(`good records that lost their place to a rogue: ${totals.losers}`)
 process.exit(totals.failed === 0 ? 0 : 1)

@@ -1,4 +1,4 @@
-/** Faults in the rule of an undo. The seeded incidents must find them. */
+/** Faults in the rule of an undo. The seeded incidents must find them, unless that depends on their timing. */
 import type { Fault } from '../fault.ts'
 
 const tests = ['test/fault/undo/incident.slow.test.ts']
@@ -35,15 +35,29 @@ export const undoFaults: readonly Fault[] = [
   {
     name: 'undo: writes after the end are undone',
     file: 'src/undo/undo-agent.ts',
-    find: "by.has(write.agent) && !by.precedesEnd(write) ? 'other' : roleOfName(write.agent, by)",
+    find: "by.has(write.agent) && timeToMs(write.time) >= by.untilMs ? 'other' : roleOfName(write.agent, by)",
     replace: 'roleOfName(write.agent, by)',
     tests,
   },
   {
     name: 'undo: a repetition without an end reverses the work of a fixed release',
-    file: 'src/undo/driver/later-work.ts',
-    find: 'if (agents.size === 0) return',
-    replace: 'return',
+    file: 'src/undo/driver/undo-run.ts',
+    find: 'if (returned.length > 0) {',
+    replace: 'if (false) {',
+    tests,
+  },
+  {
+    name: 'undo: an expiry counts as a write',
+    file: 'src/undo/driver/incident-log.ts',
+    find: "if (change.delta.reason !== 'expired') return keys",
+    replace: 'if (keys.length >= 0) return keys',
+    tests: ['src/undo/undo.test.ts'],
+  },
+  {
+    name: 'undo: a record that has lost to the agent is not listed',
+    file: 'src/undo/decided-conflicts.ts',
+    find: 'if (!isUnchanged) return undefined',
+    replace: 'if (loss !== undefined) return undefined',
     tests,
   },
   {
