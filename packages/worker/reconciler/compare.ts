@@ -1,18 +1,17 @@
 /**
  * Finds the differences between one external resource and its desired state. Several sides can hold a value for a
  * field: the desired-state record, and each provider that knows the resource. When they disagree, the correct value is
- * that of the field's authority, if one is configured. Otherwise it is that of the side that changed the field. Changes
- * are detected against the baseline, which holds the values that all sides last agreed on.
+ * that of the field's authority. The baseline holds the values that all sides last agreed on, and tells which has changed.
  *
  * Do not reword any `reason`: its text is part of the stored format. An operator's decision applies only while the
  * reason is unchanged, and the reason is hashed into the id of the escalation.
  */
 import type { Fields, Value } from '@skein/core/base'
 import type { Difference, DriftClass, Triage } from '@skein/core/tasks'
-import { followPrefix, keepDecisions } from './decisions.ts'
-import { referenceOf, type Reference } from './field-authority.ts'
+import { keepDecisions } from './decisions.ts'
 import {
   desiredSource,
+  followsRecord,
   isDestructive,
   isEqual,
   isSameDifference,
@@ -41,7 +40,7 @@ export function evidenceSources(
   { authority }: Pick<DriftRules, 'authority'>,
 ): readonly string[] {
   const fields = kind === 'missing' || kind === 'extra' ? ['exists'] : Object.keys(to)
-  return [adapter, ...fields.map((field) => authority(field) ?? adapter)]
+  return [adapter, ...fields.map((field) => authority(field))]
 }
 
 /**
@@ -76,7 +75,8 @@ class Comparison {
   readonly #recorded: RecordedState
   readonly #rules: DriftRules
   readonly #nowMs: number
-  readonly #reference: Reference
+  /** The value of each field at its authority. */
+  readonly #values: Fields
   /** The provider, or the desired-state record, that is the authority on whether the resource should exist. */
   readonly #existenceAuthority: string
   readonly #shouldExist: boolean | undefined
@@ -95,8 +95,8 @@ class Comparison {
     this.#recorded = recorded
     this.#rules = rules
     this.#nowMs = nowMs
-    this.#reference = referenceOf(desired, this.#observations, recorded, rules.authority)
-    this.#existenceAuthority = rules.authority('exists') ?? desiredSource
+    this.#values = authoritativeValues(desired, this.#observations, rules)
+    this.#existenceAuthority = rules.authority('exists')
     // One side is configured to decide whether the resource should exist. If that side is a provider, look at what it
     // lists. A listed resource that has no tag and no recorded id may belong to another owner, so it does not prove
     // that this resource should exist.
@@ -110,7 +110,6 @@ class Comparison {
     this.#reportQuarantine(observations)
     if (this.#existenceAuthority !== desiredSource) this.#checkRecord()
     if (desired !== undefined) this.#compareFields(desiredSource, desired)
-    this.#reportDisputes()
     for (const before of recorded.drift) this.#keepUnproven(before)
   }
 
@@ -131,25 +130,6 @@ class Comparison {
       const reason = `${namesOf(ids)} in ${adapter} was stopped, and is kept until somebody has looked at it`
       this.#add({ class: 'quarantined', adapter, externalId: ids[0] ?? '', confidence: 1, reason })
     }
-  }
-
-  /** Reports all disputed fields as one difference, because they raise one question: which side is right? */
-  #reportDisputes(): void {
-    const { disputes } = this.#reference
-    if (disputes.length === 0) return
-    const reasons = disputes.map(({ field, sides }) => {
-      const changes = sides.map(({ adapter, value }) => `${sideText(adapter)} to ${valueText(value)}`).join(' and in ')
-      return `nobody is the authority for ${field}, and it changed in ${changes}`
-    })
-    const adapters = [...new Set(disputes.flatMap(({ sides }) => sides.map(({ adapter }) => adapter)))]
-    this.#add({
-      class: 'unclear',
-      adapter: adapters[0] ?? desiredSource,
-      triage: 'danger',
-      confidence: 0.3,
-      reason: reasons.join('; '),
-      options: adapters.map((adapter) => followPrefix + adapter),
-    })
   }
 
   /**
@@ -232,13 +212,12 @@ class Comparison {
    * the last observation is the one that its repair would write, or else the one that the provider had.
    */
   #isUpdateWanted(adapter: string, field: string): boolean {
-    const { values, sourceOf } = this.#reference
-    if (adapter === desiredSource || sourceOf(field) !== desiredSource) return false
+    if (adapter === desiredSource || !followsRecord(field, this.#rules)) return false
     const { wanted = [], to = {} } = this.#earlier(adapter, 'different') ?? this.#earlier(adapter, 'missing') ?? {}
     if (wanted.includes(field) || wanted.includes('exists')) return true
     const { observed, baseline } = this.#recorded
     const last = [to, observed[adapter]?.[0]?.fields ?? {}, baseline].find((fields) => Object.hasOwn(fields, field))
-    return !isAsDesired(last?.[field], values[field])
+    return !isAsDesired(last?.[field], this.#values[field])
   }
 
   #notBefore(atMs: number | undefined): Pick<Difference, 'notBefore'> {
@@ -267,7 +246,7 @@ class Comparison {
         class: 'missing',
         adapter,
         plannedAction: 'create',
-        to: this.#reference.values,
+        to: this.#values,
         ...(recordedId !== undefined && { externalId: recordedId }),
         ...(this.#isCreationWanted(adapter) && { wanted: ['exists'] }),
         confidence: 1,
@@ -341,10 +320,11 @@ class Comparison {
 
   /** Compares the fields of one side with the authoritative values. */
   #compareFields(adapter: string, fields: Fields, resource?: ObservedResource): void {
-    const { values, sourceOf, confidenceOf } = this.#reference
+    const values = this.#values
+    const { authority } = this.#rules
     const differing = Object.keys(fields).filter(
       (field) =>
-        Object.hasOwn(values, field) && sourceOf(field) !== adapter && !isAsDesired(fields[field], values[field]),
+        Object.hasOwn(values, field) && authority(field) !== adapter && !isAsDesired(fields[field], values[field]),
     )
     if (differing.length === 0) return
     const wanted = differing.filter((field) => this.#isUpdateWanted(adapter, field))
@@ -354,7 +334,7 @@ class Comparison {
       differing.every((field) => isEqual(this.#recorded.baseline[field], values[field]))
     const reasons = differing.map((field) => {
       const here = `${field} is ${valueText(fields[field])} in ${sideText(adapter)}`
-      return `${here}, and ${valueText(values[field])} in ${sideText(sourceOf(field))}`
+      return `${here}, and ${valueText(values[field])} in ${sideText(authority(field))}`
     })
     this.#add({
       class: 'different',
@@ -365,7 +345,7 @@ class Comparison {
       ...(resource !== undefined && { externalId: resource.id }),
       ...(isOutOfBand && { isOutOfBand }),
       ...(wanted.length > 0 && { wanted }),
-      confidence: Math.min(...differing.map(confidenceOf)),
+      confidence: 1,
       reason: `${reasons.join('; ')}${isOutOfBand ? '; it was changed outside' : ''}`,
       ...(resource !== undefined && lossOf(resource)),
     })
@@ -406,7 +386,7 @@ class Comparison {
         class: 'missing',
         adapter,
         plannedAction: 'import',
-        to: this.#reference.values,
+        to: this.#values,
         confidence: 1,
         reason,
       })
@@ -433,6 +413,19 @@ class Comparison {
     }
     return baseline
   }
+}
+
+/** Returns the value of each field at its authority. A field that its authority lacks is left out, and not compared. */
+function authoritativeValues(
+  desired: Fields = {},
+  observations: Readonly<Record<string, Observation>>,
+  { authority }: DriftRules,
+): Fields {
+  const providers = Object.entries(observations).map(([name, { resources }]) => [name, resources[0]?.fields] as const)
+  const sides = [[desiredSource, desired] as const, ...providers]
+  return Object.fromEntries(
+    sides.flatMap(([side, fields = {}]) => Object.entries(fields).filter(([field]) => authority(field) === side)),
+  )
 }
 
 /**

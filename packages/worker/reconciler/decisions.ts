@@ -17,8 +17,6 @@ export interface DriftDecision {
  */
 export const differenceGoneReason = 'the difference has gone'
 
-/** Prefix of the decisions that accept the values of one adapter or of the desired state, such as `follow-stripe`. */
-export const followPrefix = 'follow-'
 export const keepDecisions = ['keep-newest', 'keep-oldest'] as const
 
 const decisionActions: Readonly<
@@ -59,10 +57,6 @@ export function decisionOptions(
         ]
       : []
   const others = specificDecisions.flatMap((decision) => {
-    if (decision.startsWith(followPrefix)) {
-      const side = decision.slice(followPrefix.length)
-      return [{ decision, description: `accepts the values of ${side === desiredSource ? 'the record' : side}` }]
-    }
     const action = decisionActions[decision]
     return action !== undefined && can(adapter, action.plannedAction)
       ? [{ decision, description: action.description }]
@@ -89,11 +83,11 @@ function repairText(plannedAction: RepairAction, adapter: string, names: string)
 export function applyDecision(difference: Difference): Difference {
   const { decision } = difference
   if (decision === undefined) return difference
-  const plannedAction = decision.startsWith(followPrefix) ? 'import' : decisionActions[decision]?.plannedAction
+  const plannedAction = decisionActions[decision]?.plannedAction
   return plannedAction === undefined ? difference : { ...difference, plannedAction }
 }
 
 /** Reports whether the operator's decision calls for an action. */
 export function decisionRequiresAction({ decision = '' }: Pick<Difference, 'decision'>): boolean {
-  return decision === 'repair' || decision in decisionActions || decision.startsWith(followPrefix)
+  return decision === 'repair' || decision in decisionActions
 }

@@ -166,12 +166,10 @@ test('[DR7] a repair is repeated only after the previous one is visible, and rep
 test.each([
   [[], [], 1, 'leave'],
   [['different'], [], 1, 'repair'],
-  [['different'], [], 0.6, 'repair'],
   [['different'], [], 0.3, 'leave'],
   [[], ['different'], 1, 'escalate'],
   [[], ['different'], 0.3, 'leave'],
   [['different'], ['different'], 1, 'repair'],
-  [['different'], ['different'], 0.6, 'escalate'],
 ] as const)(
   'with repair %j and escalate %j, a difference with confidence %d: %s',
   (repair, escalate, confidence, way) => {

@@ -161,21 +161,6 @@ test('[DR12] a decision made after the resource has changed has no effect, and t
   expect(cloud.removed).toEqual([])
 })
 
-test('[DR12] an operator resolves a disputed field by choosing a side, and the other sides follow it', async () => {
-  const [stripe, shop] = [new MemoryAdapter(), new MemoryAdapter()]
-  stripe.resources.push({ id: 'sub_1', desiredId: 'acme', fields: { status: 'active' } })
-  shop.resources.push({ id: 'row-1', desiredId: 'acme', fields: { status: 'canceled' } })
-  await using it = await setUp({ adapters: { stripe, shop }, authority: { exists: 'want' }, repair: ['different'] })
-  await it.machines.setDesired('acme', { status: 'trial' })
-  const question = await it.answer('follow-stripe')
-  expect(question?.escalation?.options).toEqual(['follow-want', 'follow-stripe', 'follow-shop', 'leave'])
-  await expect.poll(() => shop.resources[0]?.fields, soon).toEqual({ status: 'active' })
-  expect(it.space.record('want/machine/acme').get().value).toEqual({ status: 'active' })
-  await expect
-    .poll(async () => (await it.machines.plan()).differences.map((item) => item.class), soon)
-    .toEqual(['unlinked', 'unlinked'])
-})
-
 test('[DR12] a class that requires approval is escalated with the planned change', async () => {
   const cloud = new MemoryAdapter({ id: 'a', desiredId: 'acme', fields: { size: 's' } })
   await using it = await setUp({ adapters: { cloud }, escalate: ['different'] })

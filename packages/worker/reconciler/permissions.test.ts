@@ -283,13 +283,12 @@ const roleStates: Readonly<Record<string, Fields | undefined>> = {
 }
 
 test.concurrent.for([
-  { setting: 'by default', options: {}, fails: false },
-  { setting: 'if the repair then fails', options: {}, fails: true },
-  { setting: 'if the fields have no authority', options: { authority: { exists: 'want' } }, fails: false },
+  { setting: 'by default', fails: false },
+  { setting: 'if the repair then fails', fails: true },
 ])(
   '[DR18] any change during any repair is applied at once, $setting',
   { tags: 'nightly' },
-  async ({ options, fails }, { expect }) => {
+  async ({ fails }, { expect }) => {
     await using node = await openNode({ memory: true, agent: 'ann' })
     const names = Object.keys(roleStates)
     const ids = names.flatMap((from) =>
@@ -321,11 +320,7 @@ test.concurrent.for([
       state.set(id, fields)
       node.space('s').record(`want/role/${id}`).set(fields)
     }
-    await using it = reconcile(
-      node.space('s'),
-      { adapters: { db }, maxRepairsPerSweep: 100, ...options },
-      ids.length + 4,
-    )
+    await using it = reconcile(node.space('s'), { adapters: { db }, maxRepairsPerSweep: 100 }, ids.length + 4)
     const desire = (step: number): Promise<unknown> =>
       Promise.all(ids.map((id) => setOrDelete(it.roles, id, stateAt(id, step))))
     await it.look()

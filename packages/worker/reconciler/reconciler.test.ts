@@ -450,22 +450,16 @@ test('[DR3] the record follows an out-of-band change to a field for which the pr
     .toEqual({ plan: 'team', status: 'paused' })
 })
 
-test('[DR3] nothing is changed when three sides disagree on a field without an authority', async () => {
-  const [stripe, shop] = [new MemoryAdapter(), new MemoryAdapter()]
-  await using it = await setUp({
-    adapters: { stripe, shop },
-    authority: { exists: 'want' },
-    repair: ['different'],
-    everyMs: never,
-  })
-  it.space.record('want/access/t-1').set({ status: 'trial' })
-  stripe.resources.set('a', resource('a', 't-1', { status: 'active' }))
-  shop.resources.set('b', resource('b', 't-1', { status: 'canceled' }))
-  const { differences } = await it.access.plan()
-  const unclear = differences.find((item) => item.class === 'unclear')
-  expect(unclear).toMatchObject({ triage: 'danger', confidence: 0.3 })
-  expect(unclear?.reason).toContain('status')
-  expect([stripe.calls, shop.calls]).toEqual([0, 0])
+test("[DR3] naming one field's authority leaves the record the authority of the others", async () => {
+  await using it = await setUp({ authority: { status: 'shop' }, repair: ['different'], everyMs: 100 })
+  it.shop.resources.set('a', resource('a', 't-1', { admin: false, status: 'active' }))
+  await it.access.setDesired('t-1', { admin: false, status: 'active' })
+  await expect
+    .poll(() => it.space.record('.skein/seen/access/t-1').get().value, soon)
+    .toMatchObject({ baseline: [{ admin: false }] })
+  it.shop.resources.set('a', resource('a', 't-1', { admin: true, status: 'paused' }))
+  const sides = (): unknown => [it.space.record('want/access/t-1').get().value, it.shop.resources.get('a')?.fields]
+  await expect.poll(sides, soon).toEqual(Array(2).fill({ admin: false, status: 'paused' }))
 })
 
 test('[DR4] a repair that an earlier attempt or another actor has made is not repeated', async () => {

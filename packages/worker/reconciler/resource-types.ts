@@ -66,7 +66,7 @@ export interface DriftRules {
    * Returns the name of the adapter that is authoritative for a field, or for the resource's existence if `field` is
    * `exists`. The name `want` denotes the desired state.
    */
-  readonly authority: (field: string) => string | undefined
+  readonly authority: (field: string) => string
   /** A difference younger than this is classified as `lag`, meaning that it may still resolve by itself. */
   readonly graceMs: number
   /** Maximum delay until a new resource is visible at its provider. At least `graceMs`. */
@@ -82,7 +82,7 @@ export const desiredSource = 'want'
 
 /** Reports whether no adapter is the authority for the field. */
 export function followsRecord(field: string, { authority }: Pick<DriftRules, 'authority'>): boolean {
-  return (authority(field) ?? desiredSource) === desiredSource
+  return authority(field) === desiredSource
 }
 
 export function isDestructive(action: RepairAction | undefined): boolean {

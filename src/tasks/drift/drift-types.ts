@@ -15,7 +15,7 @@ export const driftClasses = [
   'stuck',
   /** Has no ownership tag. */
   'unowned',
-  /** The providers contradict each other, or could not be queried. */
+  /** Its tag contradicts the recorded id, or the provider could not be queried. */
   'unclear',
   /** Stopped, and retained until an operator has reviewed it. */
   'quarantined',
@@ -38,7 +38,8 @@ export const difference = object({
   triage: oneOf(triages, '`lag` may still resolve by itself; acting on `danger` or `unowned` could do harm.'),
   confidence: {
     ...number,
-    description: '1 if the authority was just read, 0.6 for another source, 0.3 for old or contradictory evidence.',
+    description:
+      '1 if the authority was just read, 0.6 for a resource that may only be busy, 0.3 for old or contradictory evidence.',
   },
   reason: string,
   since: { ...integer, minimum: 0, description: 'When the difference was first observed.' },

@@ -270,19 +270,13 @@ export const layers: readonly Layer[] = [
     path: 'packages/client/local/',
     purpose: 'Finds the node of a data directory, or starts it as a background process.',
   },
-  ...[
-    'resource-types',
-    'resource-records',
-    'decisions',
-    'field-authority',
-    'compare',
-    'conditions',
-    'repair-policy',
-  ].map((name): Layer => ({
-    path: `packages/worker/reconciler/${name}.ts`,
-    pure: true,
-    purpose: 'The drift policy: compares desired and observed state, and decides which repairs are permitted.',
-  })),
+  ...['resource-types', 'resource-records', 'decisions', 'compare', 'conditions', 'repair-policy'].map(
+    (name): Layer => ({
+      path: `packages/worker/reconciler/${name}.ts`,
+      pure: true,
+      purpose: 'The drift policy: compares desired and observed state, and decides which repairs are permitted.',
+    }),
+  ),
   {
     path: 'packages/worker/',
     purpose:
