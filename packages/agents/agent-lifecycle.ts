@@ -5,7 +5,7 @@
 import { recordedStatePrefix } from '@skein/core/tasks'
 import { durationText, SkeinError, valueText, type Fields } from '@skein/core/base'
 import { parseHolds, type Holds } from './manifest.ts'
-import { manifestFieldsOf, parseRevisions, type Revision } from './three-way-merge.ts'
+import { followsSubscription, manifestFieldsOf, parseRevisions, type Revision } from './three-way-merge.ts'
 import { agentPhase } from './conditions.ts'
 import { revertsAt, parseRollout } from './plan-rollout.ts'
 import { causeOf, formatDiagnosis, type AgentEvidence } from './diagnosis.ts'
@@ -142,8 +142,8 @@ export async function deleteAgent(
 }
 
 /**
- * Restores an old revision of the agent's manifest as a new revision. The agent's host, its billing, and any `stop` or
- * `pause` by an operator are not affected.
+ * Restores an old revision of the agent's manifest as a new revision. The agent's host, its billing, what follows its
+ * subscription, and any `stop` or `pause` by an operator are not affected.
  */
 export async function rollbackAgent(
   service: Service,
@@ -162,7 +162,7 @@ export async function rollbackAgent(
   const reason = query.reason ?? `rollback to revision ${old.number}`
   await editAgent(service, caller, { ...query, reason }, (record) => {
     const retained = Object.entries(record).filter(
-      ([name]) => name === 'billing' || !(name in manifestFieldsOf(record)),
+      ([name]) => name === 'billing' || followsSubscription(record, name) || !(name in manifestFieldsOf(record)),
     )
     return { ...old.fields, ...Object.fromEntries(retained) }
   })

@@ -1,6 +1,7 @@
 /** Reads the records of paid agents and plans from a space. */
 import { recordedStatePrefix } from '@skein/core/tasks'
 import { parseAgent, parseHolds, type AgentRecord } from './manifest.ts'
+import { runtimeKind } from './child-resources.ts'
 import { currentConditions, parseConditions } from './conditions.ts'
 import { observeOnlyUntil, repairsKey } from './observe-only.ts'
 import type { AgentEvidence, ControllerStatus } from './diagnosis.ts'
@@ -8,6 +9,7 @@ import { asFields, type Fields } from '@skein/core/base'
 import { reservedPrefix } from '@skein/core/primitives'
 import type { SpaceHandle } from '@skein/core'
 import type { Caller } from '@skein/core/plugin'
+import { decodeRecordedState } from '@skein/worker/drift'
 import { controllerHosts } from '@skein/worker/reports'
 
 export type ManifestKind = 'agent' | 'plan'
@@ -53,7 +55,11 @@ export function agentEvidence(
   if (agent === undefined) return undefined
   const recorded = parseConditions(recordOf(space, `${recordedStatePrefix}agent/${id}`))
   const conditions = hosts === undefined ? recorded : currentConditions(recorded, agent.host, hosts)
-  return { agent, holds: parseHolds(recordOf(space, holdKey(id))), conditions, ...status }
+  const { observed } = decodeRecordedState(
+    recordOf(space, `${recordedStatePrefix}${runtimeKind(agent.host ?? '')}/${id}`),
+  )
+  const hasInstance = Object.values(observed).flat().length > 0
+  return { agent, holds: parseHolds(recordOf(space, holdKey(id))), conditions, hasInstance, ...status }
 }
 
 /** Returns the status of the space's agent controllers. */

@@ -345,6 +345,21 @@ describe('diagnosis', () => {
     ['a deletion', 'deleting', { agent: { ...bea, deleting: { at: 0, by: 'ann' } }, holds: { stop } }],
     ['a stop hold', 'stopped', { holds: { stop }, observations: {} }],
     ['a manifest with state stopped', 'stopped_by_manifest', { agent: { ...bea, state: 'stopped' } }],
+    ['a stop that has had no effect yet', 'stopping', { holds: { stop }, hasInstance: true }],
+    ['a stop of a paused agent', 'paused', { holds: { stop, pause: stop }, hasInstance: true }],
+    [
+      'a stop while repairs are off',
+      'observe_only',
+      { holds: { stop }, hasInstance: true, observeOnlyUntilMs: 2 * dayMs },
+    ],
+    ['a stop without a controller', 'no_controller', { holds: { stop }, hasInstance: true, hasController: false }],
+    ['a stop on an unreachable host', 'stop_fails', { holds: { stop }, hasInstance: true, unreachableHost: 'node-1' }],
+    [
+      'a cancellation that has had no effect yet',
+      'stopping',
+      { hasInstance: true, observations: { ...healthy, access: recorded({ status: 'canceled' }) } },
+    ],
+    ['an exhausted token budget while repairs are off', 'no_tokens', { tokensLeft: 0, observeOnlyUntilMs: 2 * dayMs }],
     ['a missing plan', 'no_plan', { plan: undefined }],
     [
       'a subscription that was never paid',

@@ -119,6 +119,42 @@ describe('apply', () => {
     expect(await it.ask('DELETE', '/ada/holds/stop')).toEqual({})
   })
 
+  test('neither a manifest, a rollback nor pruning changes what follows the subscription of a hired agent', async () => {
+    await using it = await start()
+    const subscribed = { plan: 'team', seats: 3, billing: { customer: 'cus_1', subscription: 'sub_1' } }
+    await it.apply([pro, { plan: 'team', runtime: pro.runtime }, { ...ada, ...subscribed, plan: 'pro', seats: 1 }])
+    await it.apply([{ ...ada, ...subscribed }], { overwrite: ['plan', 'seats'] })
+    // Plan pro denies this tool, but the agent is on plan team.
+    const { changes } = await it.apply([{ ...ada, tools: { allow: ['shell'] } }], { from: 'repo' })
+    expect(changes).toMatchObject([
+      {
+        fields: [{ field: 'plan', isSkipped: true }, { field: 'tools.allow' }],
+        skipped: ['it follows the subscription'],
+      },
+    ])
+    expect(it.record()).toMatchObject({ ...subscribed, tools: { allow: ['shell'] } })
+    await it.apply([{ ...ada, seats: 1, billing: { customer: 'cus_2' } }], { from: 'repo' })
+    expect(it.record()).toMatchObject(subscribed)
+    await it.ask('POST', '/ada/rollback', { to: 1 })
+    expect(it.record()).toMatchObject(subscribed)
+    expect((await it.apply([pro], { from: 'repo', prune: true })).changes).toEqual([])
+  })
+
+  test('`now` marks a change only while the controllers observe, and alone makes no revision', async () => {
+    await using it = await start()
+    const repairs = it.node.space('cloud').record('hold/repairs')
+    repairs.set({ until: 0 })
+    await it.apply([pro, ada], { now: true, from: 'repo' })
+    expect(it.record()).not.toHaveProperty('now')
+    repairs.set({ until: Number.MAX_SAFE_INTEGER })
+    await it.apply([ada], { now: true })
+    expect(it.record()).toHaveProperty('now')
+    expect(((await it.ask('GET', '/ada/history')) as Revisions).revisions).toHaveLength(1)
+    it.node.space('cloud').record('want/agent/ada').unset('now')
+    await it.apply([pro], { now: true, from: 'repo', prune: true })
+    expect(it.record()).toMatchObject({ now: true, deleting: {} })
+  })
+
   test.each<[string, readonly object[], object]>([
     ['a misspelt key', [pro, { ...ada, chanels: {} }], { manifest: 1, argument: 'chanels' }],
     ['a plan that does not exist', [pro, { ...ada, plan: 'prro' }], { manifest: 1, argument: 'plan' }],

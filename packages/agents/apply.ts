@@ -6,6 +6,7 @@ import { parseAgent, validateManifest, checkWithPlan, parseHolds, parsePlan } fr
 import type { AgentManifest, AgentRecord, AgentPlan } from './manifest.ts'
 import {
   compareManifest,
+  followsSubscription,
   manifestFieldsOf,
   parseRevisions,
   maxRevisions,
@@ -15,7 +16,7 @@ import {
 import { controllerMarkerKey } from '@skein/core/permissions'
 import { controllerMarker } from './agent-permissions.ts'
 import { parseConditions } from './conditions.ts'
-import { observeOnlyUntil, repairsKey } from './observe-only.ts'
+import { areRepairsOn, observeOnlyUntil, repairsKey } from './observe-only.ts'
 import { beginRollout } from './plan-rollout.ts'
 import { recordedStatePrefix, rejectSecrets } from '@skein/core/tasks'
 import type { SpaceHandle } from '@skein/core'
@@ -124,10 +125,10 @@ export async function applyManifests(service: Service, caller: Caller, query: Ap
     )
   }
   if (prune) {
-    const unnamed = others.filter(({ agent, from: source, deleting }) => {
-      return (
-        source !== undefined && source === from && deleting === undefined && !manifests.has(desiredKey('agent', agent))
-      )
+    // A hired agent exists for its subscription, and so needs no manifest.
+    const unnamed = others.filter(({ agent, from: source, deleting, billing }) => {
+      const isFromHere = source !== undefined && source === from && billing?.subscription === undefined
+      return isFromHere && deleting === undefined && !manifests.has(desiredKey('agent', agent))
     })
     changes.push(...unnamed.map(({ agent }) => planner.deletion(agent)))
   }
@@ -141,7 +142,10 @@ export async function applyManifests(service: Service, caller: Caller, query: Ap
     const message = `the changes no longer match fingerprint ${query.fingerprint} (now ${response.fingerprint}); review them with --dry-run`
     throw new SkeinError('version_mismatch', message, { fingerprint: response.fingerprint })
   }
-  const writes = changes.flatMap((change) => writesOf(handle, change, author))
+  const writes = changes.flatMap((change) => {
+    const isOnlyExempted = change.action === 'change' && change.fields.every(({ isSkipped }) => isSkipped)
+    return writesOf(handle, isOnlyExempted ? { ...change, action: 'nothing' } : change, author)
+  })
   // Protect the space from its first manifest on, so that no records can be planted before a controller starts.
   const marker = { key: controllerMarkerKey, type: 'record', op: 'set', fields: controllerMarker }
   const needsMarker = writes.length > 0 && handle?.has(controllerMarkerKey) !== true
@@ -275,7 +279,9 @@ class ApplyPlanner {
   }
 
   agent(id: string, file: Fields): Change {
-    const own = file as unknown as AgentManifest
+    const change = this.#compare('agent', id, file)
+    const isOtherPlan = followsSubscription(change.before, 'plan') && change.after['plan'] !== file['plan']
+    const own = { ...file, ...(isOtherPlan && { plan: change.after['plan'] }) } as unknown as AgentManifest
     const plan = this.#plans.get(own.plan) ?? parsePlan(this.#read(desiredKey('plan', own.plan)))
     if (plan === undefined) {
       const suggestion = didYouMean(own.plan, this.#plans.keys())
@@ -285,20 +291,19 @@ class ApplyPlanner {
       })
     }
     try {
-      checkWithPlan(own, plan)
+      // A customer's downgrade must not make a request fail that leaves their agent unchanged.
+      if (!isOtherPlan || change.action !== 'nothing') checkWithPlan(own, plan)
     } catch (error) {
       if (!(error instanceof SkeinError)) throw error
       throw new SkeinError(error.code, `${id}: ${error.message}`, { ...error.details, agent: id }, error)
     }
-    const { from, now = false, fingerprint } = this.#query
-    const change = this.#compare('agent', id, file)
+    const { from } = this.#query
     const { tenant = own.tenant } = lastRevision(this.#handle, revisionsKey('agent', id))?.fields ?? {}
     if (change.action === 'add' && tenant !== own.tenant) {
       const message = `${id} previously belonged to tenant ${JSON.stringify(tenant)} and would inherit its entries and tasks; choose another name`
       throw new SkeinError('invalid_argument', message, { argument: 'agent', agent: id })
     }
-    const isApproved =
-      change.before['now'] !== true && (now || (fingerprint !== undefined && change.action !== 'nothing'))
+    const isApproved = change.before['now'] !== true && this.#isExempt(change.action)
     const after = { ...change.after, ...(from !== undefined && { from }), ...(isApproved && { now: true }) }
     const { stop } = parseHolds(this.#read(`hold/agent/${id}`))
     const { deleting, host }: Partial<AgentRecord> = parseAgent(after) ?? {}
@@ -315,7 +320,7 @@ class ApplyPlanner {
       ({ field, isSkipped }) => isSkipped === undefined && /^(?:plan|runtime\b)/.test(field),
     )
     if (isApproved && change.action === 'nothing') {
-      return { ...change, action: 'change', effect: 'exempts it from the observe-only period', after, skipped }
+      return { ...change, action: 'change', effect: 'takes effect despite the observe-only mode', after, skipped }
     }
     if (change.action === 'add' && !isApproved && observeOnlyUntil(this.#read(repairsKey)) > this.#author.at) {
       return {
@@ -331,8 +336,16 @@ class ApplyPlanner {
 
   deletion(id: string): Change {
     const before = this.#read(desiredKey('agent', id))
-    const after = { ...before, deleting: { at: this.#author.at, by: this.#author.by } }
+    const deleting = { at: this.#author.at, by: this.#author.by }
+    const after = { ...before, deleting, ...(this.#isExempt('delete') && { now: true }) }
     return { kind: 'agent', id, action: 'delete', fields: [], skipped: [], before, after }
+  }
+
+  /** Reports whether the request needs an exemption from the observe-only mode for a change, and asks for one. */
+  #isExempt(action: Change['action']): boolean {
+    const { now = false, fingerprint } = this.#query
+    const isAsked = now || (fingerprint !== undefined && action !== 'nothing')
+    return isAsked && !areRepairsOn(this.#read(repairsKey), this.#author.at)
   }
 
   /**
@@ -362,15 +375,16 @@ class ApplyPlanner {
       id,
       action: isNew ? 'add' : isChanged ? 'change' : 'nothing',
       fields: changes,
-      skipped: skipped.length === 0 ? [] : this.#authors(key, skipped),
+      skipped: skipped.length === 0 ? [] : this.#authors(key, before, skipped),
       before,
       after: record,
     }
   }
 
-  #authors(key: string, skipped: readonly FieldChange[]): readonly string[] {
+  #authors(key: string, record: Fields, skipped: readonly FieldChange[]): readonly string[] {
     const cells = this.#handle?.siblings(key, 'record') ?? []
     return skipped.map(({ field }) => {
+      if (followsSubscription(record, field)) return 'it follows the subscription'
       const cell = cells.findLast(({ path }) => Array.isArray(path) && path.join('.') === field)
       const author = cell === undefined ? 'another writer removed it' : `${cell.agent} changed it ${this.#ago(cell.at)}`
       return `${author}. \`--overwrite ${field}\` applies the manifest's value`

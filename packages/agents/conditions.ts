@@ -254,6 +254,9 @@ function observedText({ observed }: RecordedState, field: string): string | unde
   return values.find((value) => typeof value === 'string')
 }
 
+/** What `Ready` says while the last revision that worked runs in place of the latest. */
+export const rolledBackText = 'its latest revision failed to start and was rolled back'
+
 /**
  * Derives the condition `Ready`. An agent that should be running but is not ready gets one of two reasons: `starting`
  * if it has yet to become ready, or `degraded` if it was ready before.
@@ -266,7 +269,7 @@ function ready(
     own ?? Object.values(observations).flatMap(({ recorded }) => recorded.drift.filter(isAwaitingDecision))[0]
   if (pending?.escalation !== undefined) return { ...no('asks', pending.reason), question: pending.escalation }
   if (agent.deleting !== undefined) return no('deleting', 'it is being deleted')
-  if (isStopped(agent, holds)) return no('stopped', 'it is stopped')
+  if (isStopped(agent, holds)) return no('stopped', 'it is meant to be stopped')
   const [first] = Object.entries(findings).filter(([, { is }]) => is !== 'yes')
   const isOutdated =
     refusal !== undefined ||
@@ -339,6 +342,7 @@ export function currentConditions(
 export const phases = [
   'needs_decision',
   'deleting',
+  'stopping',
   'stopped',
   'unknown',
   'unpaid',
@@ -355,14 +359,17 @@ export function isServing({ Running, ModelReady, Reachable, Working }: Condition
   return !isLost && ![...needed, Working?.is].includes('no')
 }
 
-interface PhaseInput extends Pick<AgentObservation, 'agent' | 'holds'> {
+export interface PhaseInput extends Pick<AgentObservation, 'agent' | 'holds'> {
   readonly conditions: Conditions
+  /** Whether the last observation of the agent's host found its process or container. */
+  readonly hasInstance?: boolean
 }
 
 /** Derives the agent's phase. It is computed on demand and never stored. */
-export function agentPhase({ agent, holds, conditions: { Paid, Ready } }: PhaseInput): AgentPhase {
+export function agentPhase({ agent, holds, conditions: { Paid, Ready }, hasInstance = false }: PhaseInput): AgentPhase {
   if (Ready?.reason === 'asks') return 'needs_decision'
   if (agent.deleting !== undefined) return 'deleting'
+  if (hasInstance && (isStopped(agent, holds) || Paid?.is === 'no')) return 'stopping'
   if (isStopped(agent, holds)) return 'stopped'
   if (Ready?.is === 'unknown') return 'unknown'
   if (Paid?.is === 'no') return 'unpaid'

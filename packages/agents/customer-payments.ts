@@ -2,7 +2,7 @@
  * Customer payments as a controller last observed them at the provider: `.skein/pays/<subscription>`. These records are
  * replicated to every node, so they identify a customer only by the provider's id.
  */
-import { asFields, valueText } from '@skein/core/base'
+import { asFields, isObject, valueText } from '@skein/core/base'
 import { reservedPrefix, systemTaskPrefix } from '@skein/core/primitives'
 import { boolean, integer, mapOf, object, parseLenient, string, type ValueOf } from '@skein/core/schema'
 import { desiredStatePrefix } from '@skein/core/tasks'
@@ -69,6 +69,19 @@ interface Subscription {
   readonly metadata?: Readonly<Record<string, string>> | null
 }
 
+/** The controller's setting that makes deletions wait for an operator's approval. */
+export interface DeletionSettings {
+  readonly escalate?: readonly string[]
+}
+
+/** Reports whether the agent's deletion still needs an operator's approval. Until then, it changes nothing. */
+export function needsDeletionApproval(
+  { deleting }: { readonly deleting?: { readonly isAgreed?: unknown } },
+  { escalate = [] }: DeletionSettings,
+): boolean {
+  return deleting !== undefined && deleting.isAgreed !== true && escalate.includes('delete')
+}
+
 type OwnerLookup = (subscription: Subscription) => string | undefined
 /**
  * Caches the result of `subscriptionOwnerLookup`, because a scan of all payments calls that function once per payment.
@@ -82,7 +95,7 @@ const ownerLookupCache = new WeakMap<AgentEntries, { readonly version: number; r
  * 2. The agent named in the subscription's metadata, if its manifest names the subscription's customer.
  * 3. Any agent whose manifest names the subscription's customer.
  */
-export function subscriptionOwnerLookup(entries: AgentEntries): OwnerLookup {
+export function subscriptionOwnerLookup(entries: AgentEntries, settings: DeletionSettings): OwnerLookup {
   const prefix = `${desiredStatePrefix}agent/`
   const version = entries.versionOf(prefix)
   const cached = ownerLookupCache.get(entries)
@@ -91,7 +104,8 @@ export function subscriptionOwnerLookup(entries: AgentEntries): OwnerLookup {
   for (const agent of entries.keysUnder(prefix)) {
     const { billing, deleting } = asFields(entries.read(prefix + agent))
     const { subscription, customer } = asFields(billing)
-    if (deleting !== undefined) continue
+    // A deletion that an operator has refused leaves null.
+    if (isObject(deleting) && !needsDeletionApproval({ deleting }, settings)) continue
     owners.set(subscription ?? customer, agent)
     if (subscription === undefined) owners.set(`${valueText(customer)}/${agent}`, agent)
   }

@@ -3,9 +3,8 @@
  * and what happens next.
  */
 import { durationText } from '@skein/core/base'
-import type { AgentRecord, Holds } from './manifest.ts'
-import { conditionNames, agentPhase } from './conditions.ts'
-import type { AgentCondition, ConditionName, Conditions, AgentPhase } from './conditions.ts'
+import { conditionNames, agentPhase, rolledBackText } from './conditions.ts'
+import type { AgentCondition, ConditionName, AgentPhase, PhaseInput } from './conditions.ts'
 import { integer, object, string, type ValueOf } from '@skein/core/schema'
 import { channelsOf, runtimeKind, volumeExpiresAt } from './child-resources.ts'
 
@@ -19,11 +18,7 @@ export interface ControllerStatus {
   readonly nowMs: number
 }
 
-export interface AgentEvidence extends ControllerStatus {
-  readonly agent: AgentRecord
-  readonly holds: Holds
-  readonly conditions: Conditions
-}
+export interface AgentEvidence extends ControllerStatus, PhaseInput {}
 
 export const causeSchema = object({
   reason: string,
@@ -41,6 +36,7 @@ interface Rule extends Pick<Cause, 'reason' | 'remedy'> {
 }
 
 const retried = 'It is retried automatically'
+const checkDrift = 'if this persists, find the cause with `skein drift`'
 const checkProvider = 'if this persists, check the provider'
 
 const notStarted = when('Running', ['not_started'])
@@ -109,14 +105,14 @@ const rules: readonly Rule[] = [
   },
   {
     reason: 'observe_only',
-    match: ({ agent, conditions: { Ready }, observeOnlyUntilMs = 0, nowMs }) =>
-      observeOnlyUntilMs > nowMs && agent.now !== true && Ready?.is !== 'yes'
+    match: ({ agent, conditions: { Ready, ModelReady }, observeOnlyUntilMs = 0, nowMs }) =>
+      observeOnlyUntilMs > nowMs && agent.now !== true && Ready?.is !== 'yes' && ModelReady?.is !== 'no'
         ? { message: 'The controller is in observe-only mode' }
         : undefined,
     next: ({ observeOnlyUntilMs = 0, nowMs }) =>
       observeOnlyUntilMs === Number.MAX_SAFE_INTEGER
-        ? 'Nothing is started or repaired until an operator enables repairs'
-        : `Nothing is started or repaired for another ${durationText(observeOnlyUntilMs - nowMs)}`,
+        ? 'Nothing is started, stopped or repaired until an operator enables repairs'
+        : `Nothing is started, stopped or repaired for another ${durationText(observeOnlyUntilMs - nowMs)}`,
     remedy: 'to enable repairs now, run `skein-agents repair on`',
   },
   {
@@ -219,15 +215,46 @@ const rules: readonly Rule[] = [
     remedy: 'check its code, and its output with `skein-agents logs`',
   },
   {
+    reason: 'rolled_back',
+    match: ({ conditions: { Ready } }) =>
+      Ready?.says === rolledBackText ? { message: Ready.says, since: Ready.since } : undefined,
+    next: 'It runs the last revision that worked. The latest is not tried again',
+    remedy: 'correct its manifest, or stop and start the agent to try again',
+  },
+  {
     reason: 'revision',
     match: when('Ready', ['starting', 'degraded']),
-    next: 'The latest revision is being rolled out',
+    next: 'It is rolled out automatically, unless a repair is skipped',
+    remedy: checkDrift,
   },
   {
     reason: 'late',
     match: when('Paid', ['late']),
     next: 'It keeps running until then',
     remedy: 'the customer must pay',
+  },
+]
+
+/** The rules for an agent that should be stopped, but was still there when its host was last observed. */
+const stoppingRules: readonly Rule[] = [
+  {
+    reason: 'paused',
+    match: ({ holds: { pause } }) => pause && { message: `${pause.by} has paused it`, since: pause.at },
+    next: 'The controller would otherwise stop it',
+    remedy: 'resume the agent',
+  },
+  ...rules.filter(({ reason }) => ['no_controller', 'observe_only'].includes(reason)),
+  {
+    reason: 'stop_fails',
+    match: when('Running', ['repair_fails', 'cannot_ask', 'host_gone']),
+    next: retried,
+    remedy: 'if this persists, stop it on its host',
+  },
+  {
+    reason: 'stopping',
+    match: ({ agent }) => ({ message: 'Its host has yet to remove it', kind: runtimeKind(agent.host ?? '') }),
+    next: 'That happens automatically',
+    remedy: checkDrift,
   },
 ]
 
@@ -264,7 +291,7 @@ function toFinding(
 
 /** Returns the first matching cause, or undefined if the agent is ready and not at risk. */
 export function causeOf(evidence: AgentEvidence): Cause | undefined {
-  for (const { match, next, ...rule } of rules) {
+  for (const { match, next, ...rule } of agentPhase(evidence) === 'stopping' ? stoppingRules : rules) {
     const finding = match(evidence)
     if (finding !== undefined) return { ...rule, ...finding, next: typeof next === 'string' ? next : next(evidence) }
   }
@@ -274,6 +301,7 @@ export function causeOf(evidence: AgentEvidence): Cause | undefined {
 const phaseLabels: Readonly<Record<AgentPhase, string>> = {
   deleting: 'being deleted',
   needs_decision: 'waiting for a decision',
+  stopping: 'meant to be stopped, but was last seen running',
   stopped: 'stopped',
   unknown: 'in an unknown state',
   unpaid: 'stopped for non-payment',
@@ -305,7 +333,7 @@ export function formatDiagnosis(evidence: AgentEvidence, cause: Cause | undefine
   const since = cause?.since ?? conditions.Ready?.since
   const phase = agentPhase(evidence)
   const state = phaseLabels[phase]
-  const isShort = since === undefined || agent.deleting !== undefined || phase === 'unknown'
+  const isShort = since === undefined || agent.deleting !== undefined || phase === 'unknown' || phase === 'stopping'
   const statePhrase = isShort ? `is ${state}` : `has been ${state} for ${durationText(Math.max(0, nowMs - since))}`
   const sentences = [`${agent.agent} ${statePhrase}`]
   if (cause !== undefined) {
@@ -315,7 +343,8 @@ export function formatDiagnosis(evidence: AgentEvidence, cause: Cause | undefine
       const { is, reason = '' } = conditions[name as ConditionName] ?? {}
       return is === 'yes' && !vacuousReasons.includes(reason)
     })
-    if (healthy.length > 0) sentences.push(`Healthy: ${healthy.map(([, label]) => label).join(', ')}`)
+    if (healthy.length > 0 && phase !== 'stopping')
+      sentences.push(`Healthy: ${healthy.map(([, label]) => label).join(', ')}`)
   }
   if (holds.pause !== undefined) {
     sentences.push(

@@ -137,7 +137,7 @@ interface Agent extends ManagedAgent {
  * An agent in one of these phases is not expected to serve a customer: it is being deleted, was stopped by an operator,
  * or is not paid for.
  */
-const inactivePhases: readonly unknown[] = ['deleting', 'stopped', 'unpaid']
+const inactivePhases: readonly unknown[] = ['deleting', 'stopping', 'stopped', 'unpaid']
 
 async function listActiveAgents(
   service: Service,

@@ -28,7 +28,7 @@ function assess(
   if (phase === undefined)
     return nowMs - since < provisioningTargetMs ? [3, 'provisioning'] : [0, 'paying, but has no agent']
   if (phase === 'unknown') return [1, 'unknown: no controller reports on the agent']
-  if (hasEnded({ status })) return [3, 'cancelled; the data is retained for now']
+  if (hasEnded({ status }) && phase !== 'stopping') return [3, 'cancelled; the data is retained for now']
   if (!isKnownPrice) return [1, "the price does not match the agent's plan"]
   if (phase !== 'ready')
     return [2, `${isSubscriptionPaying({ status }) ? 'paying' : status}, and the agent is ${phase}`]

@@ -7,6 +7,7 @@
  * Each host writes its setting to its own field of `begun`, and the earliest wins. With a single shared field, a new
  * host that had not received the entry yet would overwrite it, and suspend the repairs of the whole fleet.
  */
+import { asFields } from '@skein/core/base'
 import { integer, mapOf, object, parseLenient, string, type ValueOf } from '@skein/core/schema'
 import { spanMs } from './manifest.ts'
 
@@ -27,6 +28,11 @@ export function observeOnlyUntil(record: unknown): number {
   const [first] = Object.values(begun).sort((a, b) => a.at - b.at)
   if (first === undefined || first.repair === 'now') return 0
   return first.repair === 'never' ? Number.MAX_SAFE_INTEGER : first.at + spanMs(first.repair.slice('after '.length))
+}
+
+/** Reports whether repairs are known to be enabled. That is unknown until the first controller has started. */
+export function areRepairsOn(record: unknown, nowMs: number): boolean {
+  return Object.keys(asFields(record)).length > 0 && observeOnlyUntil(record) <= nowMs
 }
 
 /**

@@ -71,7 +71,7 @@ const applying = {
     ...string,
     description: 'Apply only if the changes are those of the dry run that returned this fingerprint.',
   },
-  'now?': { ...boolean, description: 'Start new agents immediately, even during the observe-only period.' },
+  'now?': { ...boolean, description: 'Make these changes even if the controllers only observe.' },
   'dryRun?': { ...boolean, description: 'Report the changes without writing them.' },
   ...authorship,
 }

@@ -12,7 +12,11 @@ export const fieldChange = object({
   field: { ...string, description: 'The path of the field, such as `runtime.memory`.' },
   'from?': jsonValue,
   'to?': jsonValue,
-  'isSkipped?': { ...boolean, description: 'Not applied, because another writer has changed it since the last apply.' },
+  'isSkipped?': {
+    ...boolean,
+    description:
+      'Not applied, because another writer has changed it since the last apply, or it follows a subscription.',
+  },
 })
 export type FieldChange = ValueOf<typeof fieldChange>
 
@@ -26,6 +30,16 @@ export function manifestFieldsOf(record: Fields): Fields {
   return Object.fromEntries(
     Object.entries(record).filter(([name]) => !(annotations as readonly string[]).includes(name)),
   )
+}
+
+/** Reports whether the record is that of an agent that was provisioned for a subscription. */
+export function isHired(record: Fields): boolean {
+  return asFields(record['billing'])['subscription'] !== undefined
+}
+
+/** Reports whether a field of the record, such as `billing.customer`, follows the agent's subscription. */
+export function followsSubscription(record: Fields, field: string): boolean {
+  return isHired(record) && /^(?:billing|plan|seats)(?:\.|$)/.test(field)
 }
 
 /**
@@ -48,7 +62,7 @@ interface Comparison {
 
 /**
  * Compares a manifest with the record. `overwrite` lists the fields, such as `plan` or `runtime`, in which the manifest
- * overrides other writers' changes.
+ * overrides other writers' changes. A subscription always counts as another writer.
  */
 export function compareManifest(record: Fields, file: Fields, overwrite: readonly string[] = []): Comparison {
   const [applied, now, next] = [unwrapCell(record['applied']), manifestFieldsOf(record), file].map(leavesOf) as [
@@ -62,9 +76,12 @@ export function compareManifest(record: Fields, file: Fields, overwrite: readonl
     const [before, present, desired] = [applied, now, next].map((leaves) => leaves.get(name)?.[1])
     if (isEqual(present, desired)) continue
     const field = (next.get(name) ?? now.get(name))?.[0].join('.') ?? ''
-    const isChangedElsewhere = now.size > 0 && !isEqual(present, before)
+    const isSubscribed = followsSubscription(record, field)
+    const isChangedElsewhere = isSubscribed || (now.size > 0 && !isEqual(present, before))
     const isSkipped =
       isChangedElsewhere && !overwrite.some((prefix) => field === prefix || field.startsWith(`${prefix}.`))
+    // A manifest need not repeat what the subscription sets.
+    if (isSkipped && isSubscribed && desired === undefined) continue
     changes.push({
       field,
       ...(present !== undefined && { from: present }),

@@ -39,6 +39,13 @@ class Agents implements ResourceAdapter {
     return found
   }
 
+  async update(
+    { desiredId = '', fields: before }: ObservedResource,
+    fields: ObservedResource['fields'],
+  ): Promise<void> {
+    await this.create(desiredId, { ...before, ...fields })
+  }
+
   async remove({ desiredId = '' }: ObservedResource): Promise<void> {
     this.running.get(desiredId)?.stop.abort()
     this.running.delete(desiredId)
@@ -81,7 +88,7 @@ export interface Shop extends AsyncDisposable {
   customers(): Promise<readonly Readonly<Record<string, unknown>>[]>
 }
 
-export async function openShop(mail?: SendEmail): Promise<Shop> {
+export async function openShop(mail?: SendEmail, settings: AgentsSettings = {}): Promise<Shop> {
   const stack = new AsyncDisposableStack()
   const stripe = stack.use(await fakeStripe())
   const folder = stack.use(await temporaryDir())
@@ -146,6 +153,7 @@ export async function openShop(mail?: SendEmail): Promise<Shop> {
         { runtime: agents },
         {
           repair: 'now',
+          ...settings,
           secrets: folder.dir,
           adapters: { stripe: { key: { secret: 'read' }, webhook, url: stripe.url, ...more } },
         },

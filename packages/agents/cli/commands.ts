@@ -29,6 +29,7 @@ const tones: Readonly<Partial<Record<AgentState | AgentPhase, Tone>>> = {
   unknown: 'dim',
   needs_decision: 'bad',
   degraded: 'bad',
+  stopping: 'warning',
   unpaid: 'warning',
   ready: 'good',
 }
@@ -88,7 +89,7 @@ const applyCommand: Command = {
     },
     prune: { help: 'Delete agents that were applied from this directory and no longer have a manifest.' },
     overwrite: { placeholder: 'FIELD', repeatable: true, help: "Overwrite another writer's change to this field." },
-    now: { help: 'Start new agents immediately, even during the observe-only period.' },
+    now: { help: 'Make these changes even if the controllers only observe.' },
     ...reasonOption,
     ...inSpace,
   },

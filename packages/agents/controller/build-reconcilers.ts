@@ -145,8 +145,8 @@ export async function buildReconcilers(options: KindOptions): Promise<Reconciled
   if (stripe !== undefined) {
     const { key, url } = stripe
     const account = { key: await options.secrets.credential(key), ...(url !== undefined && { url }) }
-    const authority = { exists: 'want', price: 'want', status: 'stripe' }
-    kinds['access'] = { ...shared, adapters: { stripe: paymentsOf(account, entries) }, authority }
+    const authority = { status: 'stripe' }
+    kinds['access'] = { ...shared, adapters: { stripe: paymentsOf(account, options) }, authority }
   }
   const { models } = settings.adapters ?? {}
   if (models !== undefined) {
@@ -249,12 +249,12 @@ function channelOf(
 /**
  * Builds the read-only adapter for subscriptions. They belong to the customer, so they are observed and never changed.
  */
-function paymentsOf(account: StripeOptions, entries: WatchedEntries): ResourceAdapter {
+function paymentsOf(account: StripeOptions, { entries, settings }: KindOptions): ResourceAdapter {
   const stripe = new Stripe(account)
   const rankOf = ({ status }: Subscription): number => (paidStates.includes(status) ? 2 : hasEnded({ status }) ? 0 : 1)
   return {
     async *list({ signal, only }) {
-      const ownerOf = subscriptionOwnerLookup(entries)
+      const ownerOf = subscriptionOwnerLookup(entries, settings)
       const payer = only && readAgentSnapshot(entries, only.desiredId)?.agent.billing?.customer
       const query = { status: 'all', ...(payer !== undefined && { customer: payer }) }
       // A customer may have several subscriptions, but only one is reported per agent. A paid subscription is

@@ -9,7 +9,7 @@ import type { WatchedEntries } from './watched-entry-cache.ts'
 import type { Secrets } from './secrets.ts'
 import type { AgentsSettings } from './settings.ts'
 
-interface ProvisioningOptions extends Pick<ProvisionerOptions, 'client' | 'space' | 'worker'> {
+interface ProvisioningOptions extends Pick<ProvisionerOptions, 'client' | 'author' | 'space' | 'worker'> {
   readonly entries: WatchedEntries
   readonly settings: AgentsSettings
   readonly secrets: Secrets

@@ -45,7 +45,13 @@ async function readFor(customers: number): Promise<number> {
     versionOf: (folder) => entries.versionOf(folder),
   }
   const worker = { task: () => undefined, question: () => undefined } as unknown as ProvisionerOptions['worker']
-  const options = { client: {}, stripe: {}, refunds: undefined, mail: undefined } as unknown as ProvisionerOptions
+  const options = {
+    client: {},
+    settings: {},
+    stripe: {},
+    refunds: undefined,
+    mail: undefined,
+  } as unknown as ProvisionerOptions
   const provisioner = new Provisioner({ ...options, space, worker, entries: counted })
   const common = { status: 'active', created: 1, cancel_at_period_end: false, metadata: {} }
   for (const { id, customer } of all)

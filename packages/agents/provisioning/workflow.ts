@@ -13,8 +13,9 @@ import type { ClientSpace, ClientTransaction, SkeinClient } from '@skein/client'
 import { desiredStatePrefix } from '@skein/core/tasks'
 import { errorText, RejectedError } from '@skein/worker/effect'
 import { isEqual } from '@skein/worker/drift'
-import { parseAgent, parsePlan, spanMs, type AgentManifest, type AgentPlan } from '../manifest.ts'
-import { manifestFieldsOf } from '../three-way-merge.ts'
+import { parseAgent, parsePlan, spanMs, type AgentPlan } from '../manifest.ts'
+import { manifestFieldsOf, maxRevisions, parseRevisions } from '../three-way-merge.ts'
+import { revisionsKey } from '../agent-records.ts'
 import {
   duplicatePurchaseTaskName,
   hasEnded,
@@ -26,6 +27,7 @@ import {
   refundSecondPayment,
   subscriptionOwnerLookup,
   type AgentEntries,
+  type DeletionSettings,
   type Payment,
 } from '../customer-payments.ts'
 import { firstTask, composeEmail, isEmailKind, type EmailKind } from './email-templates.ts'
@@ -33,9 +35,12 @@ import type { ResubscribeLinks } from './resubscribe-links.ts'
 
 export interface ProvisionerOptions {
   readonly client: SkeinClient
+  /** The controller's name in the revisions of agents. */
+  readonly author: string
   readonly space: ClientSpace
   readonly worker: TaskWorker<ClientTransaction>
   readonly entries: AgentEntries
+  readonly settings: DeletionSettings
   /** A Stripe client with a read-only API key. */
   readonly stripe: Stripe
   /** A Stripe client that may cancel and refund duplicate subscriptions, after an operator's approval. */
@@ -193,7 +198,7 @@ export class Provisioner {
   async onSubscription(subscription: Subscription, older?: Charge): Promise<void> {
     const { entries, space } = this.#options
     const { id, cancel_at_period_end: isEnding, current_period_end: endS = 0 } = subscription
-    const owner = subscriptionOwnerLookup(entries)(subscription)
+    const owner = this.#ownerOf(subscription)
     const agent = parseAgent(entries.read(agentPrefix + owner))
     const recorded = parsePayment(entries.read(paymentsPrefix + id))
     const plan = this.#planOf(subscription, agent?.plan)
@@ -259,7 +264,7 @@ export class Provisioner {
     }
     const isPlanChanged = plan?.plan !== agent?.plan || seats !== (agent?.seats ?? 1)
     if (isProvisioned && plan !== undefined && isPlanChanged && !hasEnded(subscription))
-      await this.#apply(agent.agent, { plan: plan.plan, seats }, `subscription changed to plan ${plan.plan}`)
+      await this.#update(agent.agent, { plan: plan.plan, seats }, `subscription changed to plan ${plan.plan}`)
   }
 
   /**
@@ -274,7 +279,7 @@ export class Provisioner {
     // Ignore charges that belong to no subscription, since the account may also sell other products.
     if (typeof id !== 'string') return
     const subscription = await this.#find(id, signal)
-    const agent = subscriptionOwnerLookup(this.#options.entries)(subscription)
+    const agent = this.#ownerOf(subscription)
     await this.onSubscription(subscription, charge)
     await this.#closeMootEscalations()
     const request = `${agent}/${event}`
@@ -287,7 +292,7 @@ export class Provisioner {
   /** The provisioning workflow, from payment to welcome email. It restarts from the top after each wait. */
   async #provision(attempt: Workflow): Promise<unknown> {
     const { id } = attempt.input
-    const { client, entries, space } = this.#options
+    const { client, space } = this.#options
     const { peers } = await client.call('peers', {})
     // Postpone provisioning if the peers that reject this node for clock skew outnumber the peers that are linked to
     // it. This node receives nothing from the rejecting peers, and one of them may already have created the agent.
@@ -298,7 +303,7 @@ export class Provisioner {
     }
     const subscription = await this.#find(id, attempt.signal)
     const plan = this.#planOf(subscription)
-    let agent = subscriptionOwnerLookup(entries)(subscription)
+    let agent = this.#ownerOf(subscription)
     const isNew = agent === undefined && plan?.hire !== undefined && !hasEnded(subscription)
     // If this subscription was already escalated as a duplicate purchase, follow the operator's decision, whatever has
     // changed since.
@@ -323,8 +328,11 @@ export class Provisioner {
       agent = (await this.#findFormerAgent(subscription, attempt.signal)) ?? derivedName
       const billing = { customer: subscription.customer, subscription: id }
       const seats = itemOf(subscription, plan)?.quantity ?? 1
-      const tenant = valueText(this.#manifestOf(agent)?.['tenant'] ?? subscription.customer)
-      await this.#apply(agent, { tenant, plan: plan.plan, billing, seats }, 'provisioned for a new subscription')
+      const [subscribed, reason] = [{ plan: plan.plan, billing, seats }, 'provisioned for a new subscription']
+      if (this.#manifestOf(agent) === undefined) {
+        const manifest = { tenant: subscription.customer, ...subscribed }
+        await client.call('applyAgent', { space: space.name, name: agent, manifest, now: true, reason })
+      } else await this.#update(agent, { ...subscribed, now: true }, reason)
       await space
         .as({ allowReserved: true })
         .record(paymentsPrefix + id)
@@ -362,7 +370,7 @@ export class Provisioner {
     await attempt.do(this.#emailTask, { id, about: 'data' })
     const reason = 'the subscription has ended'
     if (this.#manifestOf(agent) !== undefined) {
-      await this.#apply(agent, { onDelete: { keepVolume: '0s' } }, reason)
+      await this.#update(agent, { onDelete: { keepVolume: '0s' } }, reason)
       await client.call('deleteAgent', { space: space.name, name: agent, reason })
       // The customer may have resubscribed since the last check. If so, release the agent's `stop` hold, which also
       // cancels the pending deletion.
@@ -524,7 +532,7 @@ export class Provisioner {
     const linked = typeof reference === 'string' ? await links.find(reference, known) : undefined
     for (const name of known) {
       if (name !== linked && parsePayment(entries.read(paymentsPrefix + name))?.customer !== customer) continue
-      const agent = subscriptionOwnerLookup(entries)({ id: name, customer: '' })
+      const agent = this.#ownerOf({ id: name, customer: '' })
       if (agent === undefined) continue
       // The payment record only suggests a candidate. Stripe decides whose subscription it is and whether it is over,
       // because the record may be stale or forged.
@@ -533,6 +541,10 @@ export class Provisioner {
       if (isTheirs && (hasEnded(former) || former.cancel_at_period_end)) return agent
     }
     return undefined
+  }
+
+  #ownerOf(subscription: Pick<Subscription, 'id' | 'customer'>): string | undefined {
+    return subscriptionOwnerLookup(this.#options.entries, this.#options.settings)(subscription)
   }
 
   #plans(): readonly AgentPlan[] {
@@ -562,17 +574,24 @@ export class Provisioner {
     return spanMs(this.#planFor(agent)?.hire?.keepData ?? defaultKeepData)
   }
 
-  async #apply(agent: string, fields: Partial<AgentManifest>, reason: string): Promise<void> {
-    const { client, space } = this.#options
-    const manifest = { agent, ...this.#manifestOf(agent), ...fields }
-    await client.call('applyAgent', {
-      space: space.name,
-      name: agent,
-      manifest,
-      overwrite: Object.keys(fields),
-      now: true,
-      reason,
-    })
+  /**
+   * Sets fields of an existing agent, as a new revision. Applying a manifest would not do: it would replace the
+   * operator's as the base of the three-way merge, and fail if a smaller plan no longer allows all of it.
+   */
+  async #update(agent: string, fields: Fields, reason: string): Promise<void> {
+    const { space, author: by } = this.#options
+    const update = async (tx: ClientTransaction): Promise<void> => {
+      const [record, history] = [tx.record(agentPrefix + agent), tx.log(revisionsKey('agent', agent))]
+      const { value } = await record.get()
+      if (value === undefined) throw new Error(`agent ${agent} has been deleted`)
+      const after = { ...asFields(value), ...fields }
+      if (isEqual(after, value)) return
+      const { number = 0 } = parseRevisions((await history.get()).value).at(-1) ?? {}
+      record.set(fields)
+      const revision = { number: number + 1, by, at: Date.now(), reason, fields: manifestFieldsOf(after) }
+      tx.run(history.key, 'log', 'append', { values: [revision], keep: maxRevisions })
+    }
+    await space.transact(update, { allowReserved: true, reason }).durable
   }
 }
 

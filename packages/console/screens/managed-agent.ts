@@ -27,6 +27,7 @@ const phases: Readonly<Record<NonNullable<AgentView['phase']>, string>> = {
   degraded: 'is degraded',
   needs_decision: 'awaits a decision',
   unpaid: 'is unpaid',
+  stopping: 'has yet to stop',
   stopped: 'is stopped',
   unknown: 'is in an unknown state',
   deleting: 'is being deleted',

@@ -194,8 +194,14 @@ test.concurrent('a revision that cannot start is rolled back to the previous one
     .poll(() => conditions(space, 'ada')['Ready']?.says, soon)
     .toContain('failed to start and was rolled back')
   await expect.poll(() => space.record('want/runtime-a/ada').get().value, soon).toMatchObject({ command: ['agent'] })
+  const cause = async (): Promise<unknown> => (await fleet.ask('GET', '/v1/agents/cloud/ada/why')).body['cause']
+  await expect.poll(cause, soon).toMatchObject({ reason: 'rolled_back', remedy: expect.any(String) as string })
   plan(space, { runtime: { command: ['better'] } })
   await expect.poll(() => [...runtime.resources.values()][0]?.fields, soon).toMatchObject({ command: ['better'] })
+  // After another revision, the one that failed is tried again.
+  runtime.fault = () => undefined
+  plan(space, { runtime: { command: ['broken'] } })
+  await expect.poll(() => [...runtime.resources.values()][0]?.fields, soon).toMatchObject({ command: ['broken'] })
 })
 
 test.concurrent(
