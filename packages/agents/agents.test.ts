@@ -343,6 +343,11 @@ describe('diagnosis', () => {
   // Where a case has several faults, the later ones are symptoms of the first.
   test.each<[string, string, Partial<AgentObservation & AgentEvidence>]>([
     ['a deletion', 'deleting', { agent: { ...bea, deleting: { at: 0, by: 'ann' } }, holds: { stop } }],
+    [
+      'a deletion while repairs are off',
+      'observe_only',
+      { agent: { ...bea, deleting: { at: 0, by: 'ann' } }, observeOnlyUntilMs: 2 * dayMs, tokensLeft: 0 },
+    ],
     ['a stop hold', 'stopped', { holds: { stop }, observations: {} }],
     ['a manifest with state stopped', 'stopped_by_manifest', { agent: { ...bea, state: 'stopped' } }],
     ['a stop that has had no effect yet', 'stopping', { holds: { stop }, hasInstance: true }],

@@ -105,10 +105,15 @@ const rules: readonly Rule[] = [
   },
   {
     reason: 'observe_only',
-    match: ({ agent, conditions: { Ready, ModelReady }, observeOnlyUntilMs = 0, nowMs }) =>
-      observeOnlyUntilMs > nowMs && agent.now !== true && Ready?.is !== 'yes' && ModelReady?.is !== 'no'
+    match: (evidence) => {
+      const { agent, conditions, observeOnlyUntilMs = 0, nowMs } = evidence
+      // No repair would bring a model key or tokens.
+      const needsRepair = conditions.Ready?.is !== 'yes' && conditions.ModelReady?.is !== 'no'
+      const isWaiting = needsRepair || ['stopping', 'deleting'].includes(agentPhase(evidence))
+      return isWaiting && observeOnlyUntilMs > nowMs && agent.now !== true
         ? { message: 'The controller is in observe-only mode' }
-        : undefined,
+        : undefined
+    },
     next: ({ observeOnlyUntilMs = 0, nowMs }) =>
       observeOnlyUntilMs === Number.MAX_SAFE_INTEGER
         ? 'Nothing is started, stopped or repaired until an operator enables repairs'
@@ -235,15 +240,20 @@ const rules: readonly Rule[] = [
   },
 ]
 
-/** The rules for an agent that should be stopped, but was still there when its host was last observed. */
-const stoppingRules: readonly Rule[] = [
+/** What keeps the controller from stopping or deleting an agent. */
+const obstacles: readonly Rule[] = [
   {
     reason: 'paused',
     match: ({ holds: { pause } }) => pause && { message: `${pause.by} has paused it`, since: pause.at },
-    next: 'The controller would otherwise stop it',
+    next: 'The controller would otherwise remove it',
     remedy: 'resume the agent',
   },
   ...rules.filter(({ reason }) => ['no_controller', 'observe_only'].includes(reason)),
+]
+
+/** The rules for an agent that should be stopped, but was still there when its host was last observed. */
+const stoppingRules: readonly Rule[] = [
+  ...obstacles,
   {
     reason: 'stop_fails',
     match: when('Running', ['repair_fails', 'cannot_ask', 'host_gone']),
@@ -291,7 +301,9 @@ function toFinding(
 
 /** Returns the first matching cause, or undefined if the agent is ready and not at risk. */
 export function causeOf(evidence: AgentEvidence): Cause | undefined {
-  for (const { match, next, ...rule } of agentPhase(evidence) === 'stopping' ? stoppingRules : rules) {
+  const phase = agentPhase(evidence)
+  const candidates = phase === 'stopping' ? stoppingRules : phase === 'deleting' ? [...obstacles, ...rules] : rules
+  for (const { match, next, ...rule } of candidates) {
     const finding = match(evidence)
     if (finding !== undefined) return { ...rule, ...finding, next: typeof next === 'string' ? next : next(evidence) }
   }
