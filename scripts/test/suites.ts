@@ -111,7 +111,7 @@ export const suites: Readonly<Record<string, Suite>> = {
     explore: (seed) => [`--only postgres --short --seed ${seed}`, `--only provider --minutes 1 --seed ${seed}`],
   },
   agents: {
-    purpose: 'kills and false observations for the agent controller, with 100 manifests on two hosts',
+    purpose: 'kills and false observations for the agent controller, with 100 manifests and 20 customers on two hosts',
     minutes: 10,
     file: 'test/fault/reconcilers/agents.ts',
   },

@@ -1,11 +1,12 @@
 /**
  * npm run test:suite -- agents: paid agents from manifests, on two hosts with real nodes, controllers and processes,
  * and fake providers. All of them are killed, partitioned and suspended at random, providers return wrong responses,
- * and the manifests change. Afterwards an operator approves every repair that needs approval, and then each agent must
- * match its manifest and payments must be processed. Nothing may exist twice, no untagged resource may have been touched,
- * and nothing else may be escalated.
+ * and the manifests change. Meanwhile customers subscribe, change their plans, stop paying and pay again, and their agents
+ * get manifests too. Afterwards an operator approves every repair that needs approval, and then each agent must match its
+ * manifest and its subscription, and payments must be processed. Nothing may exist twice, no untagged resource may have
+ * been touched, and nothing else may be escalated.
  * The checker does not ask a node or a controller about agents: it reads the host's processes and the state of the
- * providers.
+ * providers, and spends the tokens that each customer has paid for.
  */
 import { spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
@@ -18,7 +19,7 @@ import { isDeepStrictEqual, parseArgs } from 'node:util'
 import type { Fault } from '../../../packages/agents/fakes/fake-server.ts'
 import { newJoinToken } from '../../../src/node/security/join-token.ts'
 import { prng } from '../../../src/base/prng.ts'
-import { fakeModels, fakeStripe, fakeTelegram } from '../../../packages/agents/fakes/index.ts'
+import { fakeModels, fakeStripe, fakeTelegram, type FakeSubscription } from '../../../packages/agents/fakes/index.ts'
 import type { TaskView } from '../../../src/tasks/task-view.ts'
 import { Daemon } from '../../cluster/daemon.ts'
 import { healthyTimeoutMs, httpRequest } from '../../cluster/http.ts'
@@ -49,6 +50,8 @@ const oneOf = <T>(all: readonly T[]): T => all[below(all.length)] as T
 
 /** The attempts of killed workers are declared lost after 30 s, and failed repairs back off. */
 const healMs = 240_000
+/** A change of plan that a false response has hidden is found by the next scan of all subscriptions. */
+const scanMs = 300_000
 const main = fileURLToPath(new URL('../../../packages/agents/main.ts', import.meta.url))
 const dir = mkdtempSync(join(tmpdir(), 'skein-agents-'))
 const secrets = join(dir, 'secrets')
@@ -56,15 +59,18 @@ mkdirSync(secrets)
 const joinToken = newJoinToken()
 
 const ids = Array.from({ length: agentCount }, (_, at) => `a-${at}`)
-const tokenOf = (id: string): string => `${1 + ids.indexOf(id)}:secret`
+/** The agents that customers hire. Skein derives each name from the id of the subscription. */
+const hiredIds = Array.from({ length: Math.max(8, Math.ceil(agentCount / 5)) }, (_, at) => `a-hired${at}`)
+const allIds = [...ids, ...hiredIds]
+const tokenOf = (id: string): string => `${1 + allIds.indexOf(id)}:secret`
 const webhookOf = (id: string): string => `https://agents.example/${id}`
 /** Like Stripe's own ids, these contain no hyphen. */
 const subscriptionOf = (id: string): string => `sub_${id.replace('-', '_')}`
 const stripe = await fakeStripe()
-const telegram = await fakeTelegram(...ids.map(tokenOf), '9999:stranger')
+const telegram = await fakeTelegram(...allIds.map(tokenOf), '9999:stranger')
 const models = await fakeModels()
 const providers = [stripe, telegram, models]
-for (const [name, value] of [['stripe', 'sk_test'], ['key', 'sk-1'], ...ids.map((id) => [id, tokenOf(id)])]) {
+for (const [name, value] of [['stripe', 'sk_test'], ['key', 'sk-1'], ...allIds.map((id) => [id, tokenOf(id)])]) {
   writeFileSync(join(secrets, name as string), value as string)
 }
 
@@ -216,6 +222,134 @@ async function apply(changes: ReadonlyMap<string, File>, node?: number): Promise
   for (const [agent, file] of changes) files.set(agent, file)
 }
 
+/** The plans for sale, by their prices, which are also their names. `sleep` runs for as many seconds as identify the plan. */
+const offers: Readonly<Record<string, { readonly seconds: number; readonly tokens?: number }>> = {
+  small: { seconds: 2_000_001, tokens: 100 },
+  large: { seconds: 2_000_002, tokens: 1_000 },
+  open: { seconds: 2_000_003 },
+}
+const prices = Object.keys(offers)
+
+interface Customer {
+  /** Stripe's own record. */
+  readonly subscription: FakeSubscription
+  /** The plan that the customer bought first. The manifests keep naming it. */
+  readonly firstPlan: string
+  /** The state in the agent's manifest, if it has one. */
+  state?: File['state']
+  /** The tokens spent, by month. */
+  readonly spent: Map<number, number>
+}
+const customers = new Map<string, Customer>()
+
+function itemOf({ subscription }: Customer): FakeSubscription['items']['data'][number] {
+  return subscription.items.data[0] as ReturnType<typeof itemOf>
+}
+
+function subscribe(id: string, customer: string, price: string): FakeSubscription {
+  const subscription: FakeSubscription = {
+    id,
+    object: 'subscription',
+    created: 1,
+    customer,
+    status: 'active',
+    cancel_at_period_end: false,
+    items: {
+      object: 'list',
+      data: [{ id: 'si_0', price: { id: price, unit_amount: 1 }, quantity: 1 }],
+      has_more: false,
+    },
+    metadata: {},
+  }
+  stripe.state.subscriptions.push(subscription)
+  return subscription
+}
+
+function hire(id: string, plan: string): void {
+  note('agents hired')
+  const name = id.slice('a-'.length)
+  stripe.state.customers.push({ id: `cus_${name}`, created: 1, email: null, name: null })
+  const subscription = subscribe(`sub_${name}`, `cus_${name}`, plan)
+  customers.set(id, { subscription, firstPlan: plan, spent: new Map() })
+}
+
+/** Gives a hired agent a channel, as the guide does. Some manifests repeat what the subscription was at first. */
+async function applyToHired(id: string, customer: Customer, state: File['state']): Promise<void> {
+  const node = hiredIds.indexOf(id) % nodeCount
+  if (!('record' in (await request('GET', `/v1/agents/cloud/${id}`, undefined, node)))) return
+  note('manifests for hired agents')
+  const { subscription, firstPlan: plan } = customer
+  const billing = { customer: subscription.customer }
+  const manifest = {
+    agent: id,
+    tenant: subscription.customer,
+    plan,
+    state,
+    channels: { telegram: { secret: id, webhook: webhookOf(id) } },
+    ...oneOf([{}, { billing }, { billing: { ...billing, subscription: subscription.id }, seats: 1 }]),
+  }
+  // If both sides of a partition have hired the agent, the later one may have replaced the last applied manifest.
+  await request('POST', '/v1/agents/cloud', { manifests: [manifest], overwrite: ['state'] }, node)
+  customer.state = state
+}
+
+async function changeCustomer(): Promise<void> {
+  const id = oneOf(hiredIds)
+  const customer = customers.get(id)
+  if (customer === undefined) return hire(id, oneOf(prices))
+  const { subscription } = customer
+  const draw = below(20)
+  if (draw < 8) return applyToHired(id, customer, below(4) === 0 ? 'stopped' : 'running')
+  if (subscription.status === 'canceled') return
+  if (draw < 16) {
+    note('plans changed')
+    itemOf(customer).price.id = oneOf(prices)
+    itemOf(customer).quantity = 1 + below(3)
+  } else {
+    subscription.status = draw === 19 ? 'canceled' : subscription.status === 'active' ? 'unpaid' : 'active'
+    note(`subscriptions ${subscription.status}`)
+  }
+}
+
+/** Reports whether the node lets the agent spend the tokens. Only for times without faults, when no response is lost. */
+async function spend(id: string, amount: number, node: number): Promise<boolean> {
+  const path = `/v1/spaces/cloud/entries/${encodeURIComponent(`tokens/${id}`)}/ops`
+  try {
+    await request('POST', path, { type: 'budget', op: 'spend', amount }, node)
+  } catch (error) {
+    if (String(error).includes('budget_exceeded')) return false
+    throw error
+  }
+  const { spent } = customers.get(id) as Customer
+  const month = new Date().getUTCMonth()
+  spent.set(month, (spent.get(month) ?? 0) + amount)
+  return true
+}
+
+/** Spends the tokens, and waits for as long as the nodes may need to grant and transfer them. */
+async function spendSoon(id: string, amount: number): Promise<boolean> {
+  const untilMs = Date.now() + healMs / 4
+  while (!(await spend(id, amount, 0))) {
+    if (Date.now() > untilMs) return false
+    await sleep(1_000)
+  }
+  return true
+}
+
+/** Spends what each paying customer has left according to Stripe's price, and returns who got more or less. */
+async function wrongAllowances(): Promise<readonly string[]> {
+  const checks = [...customers].map(async ([id, customer]) => {
+    if (customer.subscription.status !== 'active') return []
+    const plan = itemOf(customer).price.id
+    const { tokens } = offers[plan] ?? {}
+    const left = (tokens ?? 1_000_000) - (customer.spent.get(new Date().getUTCMonth()) ?? 0)
+    if (!(await spendSoon(id, left))) return [`${id} pays for plan ${plan}, and cannot spend its last ${left} tokens`]
+    const hasMore = tokens !== undefined && ((await spend(id, 1, 0)) || (await spend(id, 1, 1)))
+    return hasMore ? [`${id} pays for plan ${plan}, and can spend more than ${tokens} tokens`] : []
+  })
+  return (await Promise.all(checks)).flat()
+}
+
 async function escalations(): Promise<readonly TaskView[]> {
   const { tasks = [] } = await request('GET', '/v1/tasks/cloud?state=escalated&limit=1000')
   return tasks as readonly TaskView[]
@@ -280,8 +414,8 @@ async function unprocessedPayments(): Promise<readonly string[]> {
     },
   )
   for (const untilMs = Date.now() + healMs; ; await sleep(1_000)) {
-    const { customers = [] } = await request('GET', '/v1/customers/cloud')
-    const rows = customers as readonly { readonly subscription?: string; readonly cents?: number }[]
+    const { customers: listed = [] } = await request('GET', '/v1/customers/cloud')
+    const rows = listed as readonly { readonly subscription?: string; readonly cents?: number }[]
     const missing = expected.filter(
       ({ id, cents }) => !rows.some((row) => row.subscription === id && row.cents === cents),
     )
@@ -301,22 +435,35 @@ function seemsRevoked(id: string): boolean {
   return rejections.length >= 2
 }
 
-/** Returns the differences from the manifests. */
+/** Returns the command that the agent should be running, and the webhook that it should have. */
+function expectationOf(id: string): { readonly commands: readonly string[]; readonly webhook: string | undefined } {
+  const customer = customers.get(id)
+  if (customer !== undefined) {
+    const runs = customer.subscription.status === 'active' && customer.state !== 'stopped'
+    return {
+      commands: runs ? [`sleep ${offers[itemOf(customer).price.id]?.seconds}`] : [],
+      webhook: customer.state === undefined ? '' : webhookOf(id),
+    }
+  }
+  const file = files.get(id)
+  return {
+    commands: file?.state === 'running' ? [`sleep ${1_000_000 + file.version}`] : [],
+    webhook: file !== undefined ? webhookOf(id) : seemsRevoked(id) ? telegram.state.bots[tokenOf(id)]?.url : '',
+  }
+}
+
+/** Returns the differences from the manifests and the subscriptions. */
 function mismatches(): readonly (readonly [id: string, reason: string])[] {
   const running = Map.groupBy(programs(), ({ agent }) => agent)
-  return ids.flatMap((id) => {
-    const file = files.get(id)
+  return allIds.flatMap((id) => {
     const found = {
       commands: (running.get(id) ?? []).map(({ command }) => command),
       webhook: telegram.state.bots[tokenOf(id)]?.url,
     }
-    const desired = {
-      commands: file?.state === 'running' ? [`sleep ${1_000_000 + file.version}`] : [],
-      webhook: file !== undefined ? webhookOf(id) : seemsRevoked(id) ? found.webhook : '',
-    }
+    const desired = expectationOf(id)
     // An agent that was stopped before it ever ran has no webhook.
     const isRight = isDeepStrictEqual(found, desired) || isDeepStrictEqual(found, { ...desired, webhook: '' })
-    return isRight && (file?.state !== 'running' || found.webhook === desired.webhook)
+    return isRight && (desired.commands.length === 0 || found.webhook === desired.webhook)
       ? []
       : [[id, `expected ${JSON.stringify(desired)}, found ${JSON.stringify(found)}`] as const]
   })
@@ -358,6 +505,7 @@ const actions: readonly (() => Promise<void>)[] = [
     proxies.set(0, 1, { partition: 'blackhole' })
     proxies.set(1, 0, { partition: 'blackhole' })
     await change()
+    await changeCustomer()
     await sleep(below(8_000))
     proxies.clear()
   },
@@ -385,6 +533,9 @@ const actions: readonly (() => Promise<void>)[] = [
   },
   change,
   change,
+  changeCustomer,
+  changeCustomer,
+  changeCustomer,
 ]
 
 async function change(): Promise<void> {
@@ -415,22 +566,7 @@ const foreignProcess = spawn('sleep', ['999999'])
 writeFileSync(join(folder, 'stranger.pid'), `${foreignProcess.pid}`)
 Object.assign(telegram.state.bots['9999:stranger'] as object, { url: 'https://stranger.example' })
 // Subscriptions belong to the customers, so those of agents must not be touched either.
-for (const id of ['stranger', ...ids]) {
-  stripe.state.subscriptions.push({
-    id: subscriptionOf(id),
-    object: 'subscription',
-    created: 1,
-    customer: `cus_${id}`,
-    status: 'active',
-    cancel_at_period_end: false,
-    items: {
-      object: 'list',
-      data: [{ id: 'si_0', price: { id: 'price_1', unit_amount: 1 }, quantity: 1 }],
-      has_more: false,
-    },
-    metadata: {},
-  })
-}
+for (const id of ['stranger', ...ids]) subscribe(subscriptionOf(id), `cus_${id}`, 'price_1')
 const foreignState = (): unknown => [
   foreignProcess.exitCode ?? foreignProcess.signalCode,
   telegram.state.bots['9999:stranger'],
@@ -440,13 +576,35 @@ const foreignResources = structuredClone(foreignState())
 
 for (const at of ports.keys()) startNode(at)
 await apply(new Map(ids.map((id) => [id, { state: 'running', version: 0 }])))
-const begunMs = Date.now()
-for (let left = mismatches(); left.length > 0; left = mismatches()) {
-  if (Date.now() - begunMs > healMs) throw new Error(`the agents did not start: ${left.slice(0, 3).join('; ')}`)
-  await approveRepairs()
-  await sleep(1_000)
+const plans = Object.entries(offers).map(([plan, { seconds, tokens }]) => ({
+  plan,
+  price: plan,
+  runtime: { command: ['sleep', `${seconds}`] },
+  hire: { greet: 'Say hello.' },
+  ...(tokens !== undefined && { models: { tokens: { amount: tokens, every: 'month' } } }),
+}))
+await request('POST', '/v1/agents/cloud', { manifests: plans })
+
+async function converge(what: string): Promise<void> {
+  const begunMs = Date.now()
+  for (let left = mismatches(); left.length > 0; left = mismatches()) {
+    if (Date.now() - begunMs > healMs) throw new Error(`${what}, these agents differ: ${left.slice(0, 3).join('; ')}`)
+    await approveRepairs()
+    await sleep(1_000)
+  }
+  process.stdout.write(`  ${what}, all agents match within ${Math.round((Date.now() - begunMs) / 1_000)} s\n`)
 }
-process.stdout.write(`  all agents match their manifests after ${Math.round((Date.now() - begunMs) / 1_000)} s\n`)
+
+// Before the faults, six customers spend some tokens, get a manifest, and then make each possible change of plan.
+const moves = prices.flatMap((from) => prices.flatMap((to) => (from === to ? [] : [{ from, to }])))
+for (const [at, { from }] of moves.entries()) hire(hiredIds[at] as string, from)
+await converge('after the start')
+for (const [id, customer] of customers) {
+  if (!(await spendSoon(id, 40))) throw new Error(`${id} cannot spend its first tokens`)
+  await applyToHired(id, customer, 'running')
+}
+for (const [at, customer] of [...customers.values()].entries()) itemOf(customer).price.id = moves[at]?.to ?? ''
+await converge('after the changes of plan')
 const violations = [...(await unprocessedPayments())]
 
 const endMs = Date.now() + minutes * 60_000
@@ -460,7 +618,7 @@ proxies.clear()
 for (const item of providers) item.clearFaults()
 const healedMs = Date.now()
 let left = mismatches()
-for (let round = 0; left.length > 0 && Date.now() - healedMs < healMs; round++) {
+for (let round = 0; left.length > 0 && Date.now() - healedMs < healMs + scanMs; round++) {
   await approveRepairs()
   if (round % 10 === 0) await requestSweeps(`heal-${round}`)
   await sleep(1_000)
@@ -470,8 +628,8 @@ process.stdout.write(
   `  ${left.length} agents differ from their manifests ${Math.round((Date.now() - healedMs) / 1_000)} s after the last fault\n`,
 )
 
-violations.push(...left.map((item) => item.join(': ')), ...(await unprocessedPayments()))
-for (const id of ids) {
+violations.push(...left.map((item) => item.join(': ')), ...(await unprocessedPayments()), ...(await wrongAllowances()))
+for (const id of allIds) {
   const running = programs().filter(({ agent }) => agent === id).length
   if (running > 1) violations.push(`${id} exists twice`)
 }
