@@ -13,7 +13,7 @@ import type { ClientSpace, ClientTransaction, SkeinClient } from '@skein/client'
 import { desiredStatePrefix } from '@skein/core/tasks'
 import { errorText, RejectedError } from '@skein/worker/effect'
 import { isEqual } from '@skein/worker/drift'
-import { parseAgent, parsePlan, spanMs, type AgentPlan } from '../manifest.ts'
+import { checkWithPlan, parseAgent, parsePlan, spanMs, type AgentManifest, type AgentPlan } from '../manifest.ts'
 import { manifestFieldsOf, maxRevisions, parseRevisions } from '../three-way-merge.ts'
 import { revisionsKey } from '../agent-records.ts'
 import {
@@ -579,13 +579,17 @@ export class Provisioner {
    * operator's as the base of the three-way merge, and fail if a smaller plan no longer allows all of it.
    */
   async #update(agent: string, fields: Fields, reason: string): Promise<void> {
-    const { space, author: by } = this.#options
+    const { space, entries, author: by } = this.#options
     const update = async (tx: ClientTransaction): Promise<void> => {
       const [record, history] = [tx.record(agentPrefix + agent), tx.log(revisionsKey('agent', agent))]
       const { value } = await record.get()
       if (value === undefined) throw new Error(`agent ${agent} has been deleted`)
       const after = { ...asFields(value), ...fields }
       if (isEqual(after, value)) return
+      const plan = parsePlan(entries.read(planPrefix + valueText(fields['plan'] ?? '')))
+      // The agent must be able to run on a new plan, but may exceed its limits.
+      if (plan !== undefined)
+        checkWithPlan({ ...(after as unknown as AgentManifest), channels: {}, tools: {}, models: {} }, plan)
       const { number = 0 } = parseRevisions((await history.get()).value).at(-1) ?? {}
       record.set(fields)
       const revision = { number: number + 1, by, at: Date.now(), reason, fields: manifestFieldsOf(after) }
