@@ -203,12 +203,6 @@ const faults: readonly Fault[] = [
     message: /ann/,
   },
   {
-    fault: 'the observe-only period is not over',
-    agent: { now: undefined },
-    reason: 'observe_only',
-    message: /observe-only/,
-  },
-  {
     fault: 'two containers have its tag, which is escalated',
     inject: (now) => {
       const original = container(now)
@@ -276,7 +270,7 @@ test('the root cause of each injected fault is diagnosed', async () => {
   const secrets = { ...keys, ...Object.fromEntries(ids.map((id) => [id, tokenOf(id)])) }
   for (const [name, value] of Object.entries(secrets)) await writeFile(folder.path(name), value)
 
-  const shared = { repair: 'after 1d', secrets: folder.dir }
+  const shared = { repair: 'now', secrets: folder.dir }
   const pools = { fine: ['fine'], revoked: ['revoked'], limited: ['one', 'two'] }
   const providers = {
     stripe: { key: { secret: 'stripe' }, url: stripe.url },
@@ -307,7 +301,7 @@ test('the root cause of each injected fault is diagnosed', async () => {
     const { channels, ...more } = agent as { readonly channels?: object }
     const customer = `cus_${at}`
     void space.as({ agent: id }).presence.keep({}, { signal: (heartbeats[at] as AbortController).signal })
-    const fields = { agent: id, tenant: 'acme', plan: 'free', billing: { customer }, now: true, ...more }
+    const fields = { agent: id, tenant: 'acme', plan: 'free', billing: { customer }, ...more }
     const channelFields = channels === undefined ? {} : { channels: { telegram: { secret: id } } }
     space.record(`want/agent/${id}`).set(JSON.parse(JSON.stringify({ ...fields, ...channelFields })) as Fields)
     if (fields.plan === 'free' || fields.plan === 'small') continue
@@ -362,8 +356,9 @@ test('the root cause of each injected fault is diagnosed', async () => {
   await sleep(1_500)
   expect(await causes()).toEqual(expected)
 
+  const cause = async (): Promise<unknown> => (await fleet.ask('GET', `/v1/agents/cloud/${ids[17]}/why`)).body['cause']
+  space.record('hold/repairs').set({ until: Number.MAX_SAFE_INTEGER })
+  expect(await cause()).toMatchObject({ reason: 'observe_only' })
   for (const controller of controllers) await controller.kill()
-  expect((await fleet.ask('GET', `/v1/agents/cloud/${ids[18]}/why`)).body).toMatchObject({
-    cause: { reason: 'no_controller' },
-  })
+  expect(await cause()).toMatchObject({ reason: 'no_controller' })
 })
