@@ -53,6 +53,18 @@ class Spenders extends TestCluster {
   }
 }
 
+test('a node requests rights for a spend that also needs those from before its restart', () => {
+  const fleet = new Spenders(1_000)
+  const { origin } = (fleet.machines[1] as Machine).replica
+  const earlier = nodeOf(origin) + '0'.repeat(16)
+  write(fleet, 0, 'money', budget, 'transfer', { to: earlier, amount: 10 })
+  fleet.feed(0, { kind: 'local' })
+  fleet.advanceMs(1_000)
+  expect(fleet.trySpend(1, 1_000)).toBe(false)
+  fleet.advanceMs(1_000)
+  expect([fleet.rightsOf(0), fleet.rightsOf(1)]).toEqual([0, 990])
+})
+
 test('[FL30] jobs that spend once and are killed strand nothing', () => {
   const fleet = new Spenders(1_000)
   for (let count = 0; count < 4; count++) {

@@ -93,6 +93,8 @@ export function rightsToRequest(space: Space, key: string, query: RightsQuery): 
     byNode.set(node, (byNode.get(node) ?? 0) + Number(amount))
   }
   const mine = Number(rights.get(me) ?? 0n)
+  // A spend also takes over the rights that this node held before a restart.
+  const ofThisNode = Math.max(mine, byNode.get(nodeOf(me) as NodeId) ?? 0, 0)
   byNode.delete(nodeOf(me) as NodeId)
   const all = Array.from(byNode, ([node, has]) => ({ node, rights: has })).filter((holder) => holder.rights > 0)
   const share = Math.floor(Number(granted - revoked - spent - held) / (1 + Math.max(all.length, peerCount)))
@@ -100,7 +102,7 @@ export function rightsToRequest(space: Space, key: string, query: RightsQuery): 
     .filter(({ node }) => query.mayAsk(node))
     .sort((a, b) => b.rights - a.rights || (a.node < b.node ? -1 : 1))
   const canCover = (holders: readonly Holder[]): boolean =>
-    needed <= holders.reduce((sum, holder) => sum + holder.rights, Math.max(mine, 0))
+    needed <= holders.reduce((sum, holder) => sum + holder.rights, ofThisNode)
   // A diskless node is about to spend what it holds, so it is asked only if the hosts have too little. A host that
   // is merely running low never asks it, or it would take back what it has just given.
   const hosts = linked.filter(({ node }) => !query.isDiskless(node))
