@@ -155,9 +155,9 @@ const requests = {
     action: 'Check the name. A recent write on another node may not have replicated yet.',
   },
   aborted: {
-    meaning: 'The caller cancelled the operation.',
+    meaning: 'The caller cancelled the operation, or the grants of its token changed meanwhile.',
     retry: true,
-    action: 'None.',
+    action: 'Repeat the call if you still need it.',
   },
   unauthenticated: {
     meaning: 'The request has no token, or one that is invalid, expired or revoked.',

@@ -12,5 +12,8 @@ export const defaultLeaseMs = 30_000
 export const renewAfter: number = 1 / 3
 export const retryAfter: number = 1 / 12
 
-/** How often a stream or a waiting request checks that its token is still valid. */
-export const recheckIntervalMs = 1000
+/**
+ * How often a stream or a waiting request checks that its token is still valid, and has the same grants. A change takes
+ * effect within a second, which leaves the rest for the node to notice it in the token file.
+ */
+export const recheckIntervalMs = 750

@@ -13,7 +13,8 @@ import { parseGrant } from './permissions.ts'
 import type { RevocableToken } from './revocations.ts'
 import { tokenPattern, validateGrants } from './tokens.ts'
 
-const reloadIntervalMs = 1000
+/** Together with `recheckIntervalMs`, this must stay below the second within which a change reaches open streams. */
+const reloadIntervalMs = 200
 /** How far the clock of the file's author may be ahead of this node's. */
 const clockToleranceMs = 30_000
 
