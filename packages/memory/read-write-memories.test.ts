@@ -6,6 +6,7 @@ import {
   type Requester,
   type ServedNode,
 } from '../../test/support/service/http/server.test-kit.ts'
+import { bearerOf, writeTokenFile } from '../../test/support/service/token-file.test-kit.ts'
 import { vectorField } from './embedding-codec.ts'
 import { entryOf, keyOfText } from './storage-layout.ts'
 import type { MemoryRow } from './read-write-memories.ts'
@@ -196,6 +197,15 @@ test('a token searches, lists and writes only under its prefix', async () => {
   expect(await rows(all)).toHaveLength(2)
 })
 
+test('a write without memories creates no space, and needs the permission to write', async () => {
+  await using file = await writeTokenFile({ reader: ['read'], writer: ['write'] })
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens: file.tokens })
+  const statusFor = async (agent: string): Promise<number> =>
+    (await it.request('POST', '/v1/memory/new', { body: { memories: [] }, headers: bearerOf(agent) })).status
+  expect([await statusFor('reader'), await statusFor('writer')]).toEqual([403, 200])
+  expect(it.node.replica.find('new')).toBeUndefined()
+})
+
 test('2,500 facts about one subject are paginated, and a page may start at any id', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const { request } = it
@@ -242,6 +252,16 @@ test('the node that computes the vector of a memory is not shown as its writer',
   const [found] = (await search())['memories'] as readonly Change[]
   expect(found).toMatchObject({ about: 'ada', by: 'bob', value: { text: 'lives in Oslo' } })
   expect(found?.['at']).toBe(found?.['createdAt'])
+})
+
+test('[M40] an agent can raise a conflict about memories that have embeddings', async () => {
+  const embeddings = { model: 'one', embed: (all: readonly string[]) => Promise.resolve(all.map(() => [1, 2])) }
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true, embeddings }))
+  const keys = [await add(it.request, 'bob', 'lives in Lima'), await add(it.request, 'bob', 'lives in Oslo')]
+  const hasVector = (key: string): boolean => vectorField in Object(it.node.space('memory').record(key).get().value)
+  await expect.poll(() => keys.every(hasVector)).toBe(true)
+  const id = await it.node.conflicts.raise({ space: 'memory', keys, reason: 'two homes' })
+  expect(it.node.conflicts.get(id)).toMatchObject({ state: 'open', keys: keys.toSorted() })
 })
 
 test('the embedding follows a merged value, and is no update that a removal would conflict with', async () => {

@@ -94,7 +94,10 @@ export function citeWrites(
   named: readonly Dot[] | undefined,
 ): readonly CitedValue[] {
   const perEntry = limits.conflictWrites / limits.raisedKeys
-  const dots = named ?? keys.flatMap((key) => liveWrites(space.entry(key)).slice(-perEntry).map(plainDot))
+  // The node's own fields, such as the embedding of a memory, cannot be cited.
+  const isCitable = ({ writes }: Delta): boolean => !writes.every(isReservedField)
+  const dots =
+    named ?? keys.flatMap((key) => liveWrites(space.entry(key)).filter(isCitable).slice(-perEntry).map(plainDot))
   const byWrite = dots.map((dot) => citeWrite(ruleView(space), dot, keys))
   const untouched = keys.find((key) => !byWrite.flat().some((citedValue) => citedValue.key === key))
   if (untouched !== undefined) {

@@ -249,8 +249,7 @@ export class Writes {
     { hasRead = false }: { readonly hasRead?: boolean } = {},
   ): Promise<WriteOutcome<TransactResult>> {
     const keys = [...new Set(operations.map(({ key }) => key))]
-    const existed = this.#node.replica.find(space) !== undefined
-    const outcome = this.write(caller, space, keys, ['transact', operations], request, (handle) => {
+    return this.write(caller, space, keys, ['transact', operations], request, (handle) => {
       const receipt = handle.atomically((tx) => {
         const results = runInTransaction(tx, operations)
         if (!hasRead) keepWhole(changeOf(tx))
@@ -264,9 +263,6 @@ export class Writes {
       }
       return [receipt, applied]
     })
-    // A transaction that only checks its reads needs no space, and its caller may have no right to create one.
-    if (!existed && operations.length === 0) this.#removeSpace(space)
-    return outcome
   }
 
   /** Reports whether a set would have an element after the operations. Nothing is applied. */
@@ -336,6 +332,7 @@ export class Writes {
     const replay = once?.session.replay(once.number)
     if (replay !== undefined) return this.#replayResponse(space, replay, wait)
     const settings = { agent, reason, durability, ttlMs, basedOn, local, allowReserved } as WriteSettings
+    const existed = this.#node.replica.find(space) !== undefined
     let written: readonly [Receipt<unknown>, Result]
     try {
       written = this.#inSpace(space, request.once, (handle) => {
@@ -353,10 +350,10 @@ export class Writes {
     once?.session.retain(once.number, applied as unknown as Value)
     // Wait for the write concern on the resulting version, not only on this write's own delta. A write that changed
     // nothing has no delta, but it still waits until the state that it saw is durable.
-    return {
-      ...applied,
-      ...(await awaitWriteConcern(this.#fleet, space, applied.version, () => receipt.durable, wait)),
-    }
+    const concern = awaitWriteConcern(this.#fleet, space, applied.version, () => receipt.durable, wait)
+    // An empty write, such as a transaction that only checks its reads, needs no space.
+    if (!existed && keys.length === 0) this.#removeSpace(space)
+    return { ...applied, ...(await concern) }
   }
 
   /**
