@@ -15,7 +15,7 @@ const maxEvidenceBytes = 131_072
 /** Upper bound on the encoded size of a cited value, apart from its key, path and content. */
 const citedOverheadBytes = 400
 /** How many of the entries involved are stored by key. Each cited value also has its own key. */
-const maxFurtherKeys = 16
+export const maxFurtherKeys = 16
 /** Origins that the version of a premise records. It only serves to show what was read. */
 const maxPremiseOrigins = 16
 /** The hidden values of a field, and the visible one. */

@@ -6,7 +6,7 @@ import type { DerivedConflict } from './derived-conflict.ts'
 import type { Path } from '../../crdt/cell-model-and-merge.ts'
 import { asList, asString } from '../../base/encoding/value.ts'
 import { valueOfPath } from '../../crdt/type-helpers/cell-helpers.ts'
-import { recordPath, type ConflictRecord, type ConflictRecordWriter } from './conflict-record.ts'
+import { concerning, recordPath, type ConflictRecord, type ConflictRecordWriter } from './conflict-record.ts'
 
 const verdictFields = {
   'reason?': string,
@@ -53,9 +53,9 @@ export function removeVerdict(writer: ConflictRecordWriter, report: string, agen
 }
 
 export function addVerdict(writer: ConflictRecordWriter, report: string, agent: string, verdict: VerdictInput): void {
-  const { record } = writer
+  const { record, keys } = writer
   const shown = [...record.found, ...record.decisions.slice(-1).flatMap(({ reasons }) => reasons)]
   for (const [path] of record.list('verdict'))
     if (!shown.some(({ mark }) => mark === reportAt(path))) writer.remove(path)
-  writer.put(recordPath('verdict', report, agent), { ...verdict })
+  writer.put(recordPath('verdict', report, agent), { ...verdict, ...concerning(keys) })
 }

@@ -16,7 +16,7 @@ import { visitLog } from '../../replica/erasure/purge.ts'
 import type { LogRow } from '../../replica/log/origin-delta-log.ts'
 import { decodeReplaced } from '../../replica/log/replaced-values.ts'
 import type { Space } from '../../replica/space.ts'
-import { hasPermission, type Caller } from '../auth/authorize.ts'
+import { hasPermission, hasPermissionOnKeys, type Caller } from '../auth/authorize.ts'
 
 export interface HiddenCopy {
   /** The entry whose purge erases the copy. */
@@ -51,8 +51,8 @@ export async function findHiddenCopies(
   search: TextSearch,
   shown: ReadonlySet<string>,
 ): Promise<readonly HiddenCopy[]> {
-  const mayRead = (key: string): boolean => hasPermission(caller, 'read', space.name, key)
-  const mayPurge = (key: string): boolean => mayRead(key) && hasPermission(caller, 'admin', space.name, key)
+  const mayPurge = (key: string): boolean =>
+    hasPermission(caller, 'read', space.name, key) && hasPermission(caller, 'admin', space.name, key)
   // Wins hold no values, and name the entries of other transactions.
   const isSearched = (key: string): boolean =>
     isSystemKey(key) ? !key.startsWith(winsPrefix) : !shown.has(key) && mayPurge(key)
@@ -68,7 +68,7 @@ export async function findHiddenCopies(
     const quoted = node.hooks.flatMap((hooks) => hooks.quotedKeys?.(space, systemKey) ?? [])
     if (quoted.length === 0) sidecars.set(systemKey, excerpt)
     // A purge of any of these entries erases the record, so the caller need not lose a further one.
-    const key = quoted.some(isCovered) || !quoted.every(mayRead) ? undefined : quoted.find(mayPurge)
+    const key = quoted.some(isCovered) ? undefined : quoted.find(mayPurge)
     if (key !== undefined) copies.set(key, { key, excerpt, foundIn: 'conflict' })
   }
 
@@ -88,7 +88,7 @@ export async function findHiddenCopies(
 
 /** Returns an excerpt by key for the entries with a match in the state or in the log, and the keys that the log deletes. */
 async function findInCells(
-  { scans }: SearchHost,
+  { scans, hooks }: SearchHost,
   caller: Caller,
   space: Space,
   search: TextSearch,
@@ -96,23 +96,36 @@ async function findInCells(
 ): Promise<{ readonly excerpts: ReadonlyMap<string, string>; readonly deleted: ReadonlySet<string> }> {
   const deleted = new Set<string>()
   const excerpts = new Map<string, string>()
-  const examine = (key: string, texts: Iterable<string>): void => {
-    if (excerpts.has(key) || !isSearched(key)) return
+  const isWanted = (key: string): boolean => !excerpts.has(key) && isSearched(key)
+  const mayRead = (key: string, value: Cell['value']): boolean =>
+    hooks.every((each) => {
+      const keys = each.concernedKeys?.(key, value)
+      return keys === undefined || hasPermissionOnKeys(caller, 'read', space.name, keys)
+    })
+  /** `texts` are those of one value, or the reason for which it was written. */
+  const examine = (key: string, value: Cell['value'], texts: Iterable<string>): void => {
+    if (!isWanted(key)) return
     for (const text of texts) {
       const excerpt = search.excerptOf(text)
-      if (excerpt !== undefined) return void excerpts.set(key, excerpt)
+      if (excerpt === undefined) continue
+      if (mayRead(key, value)) excerpts.set(key, excerpt)
+      return
     }
   }
   const examineEntry = (entry: StoredEntry): void => {
-    if (!isTooLargeToRead(entry)) examine(entry.key, textsOfEntry(entry))
+    if (!isWanted(entry.key)) return
+    if (!isTooLargeToRead(entry)) for (const cell of cellsOf(entry)) examine(entry.key, cell.value, textsOf(cell))
     // The search of values has read the other large entries cell by cell.
-    else if (isSystemKey(entry.key) && isSearched(entry.key)) search.skipped()
+    else if (isSystemKey(entry.key)) search.skipped()
   }
   const examineDelta = (delta: Delta, { replaced }: LogRow): void => {
     const { writes, clears, reason } = delta
-    for (const cell of [...writes, ...decodeReplaced(space, delta, replaced).values]) examine(cell.key, textsOf(cell))
+    for (const cell of [...writes, ...decodeReplaced(space, delta, replaced).values])
+      examine(cell.key, cell.value, textsOf(cell))
     for (const { key } of clears) deleted.add(key)
-    if (reason !== undefined) for (const { key } of [...writes, ...clears]) examine(key, [reason])
+    if (reason === undefined) return
+    for (const { key, value } of writes) examine(key, value, [reason])
+    for (const { key } of clears) examine(key, undefined, [reason])
   }
   for await (const _examined of scans.entries(space, '', '', examineEntry, caller.id)) if (!search.hasTime()) break
   for (const _step of visitLog(space, new Map(space.vector), { keys: [], prefixes: [''] }, examineDelta)) {
@@ -129,7 +142,7 @@ export async function findInLargeEntry(
   entry: StoredEntry,
   search: TextSearch,
 ): Promise<string | undefined> {
-  for (const text of textsOfEntry(entry)) {
+  for (const text of cellsOf(entry).flatMap(textsOf)) {
     const excerpt = search.excerptOf(text)
     if (excerpt !== undefined || !search.hasTime()) return excerpt
     await scans.pause(caller.id)
@@ -137,10 +150,10 @@ export async function findInLargeEntry(
   return undefined
 }
 
-function* textsOfEntry(entry: StoredEntry): Generator<string, void, void> {
+function* cellsOf(entry: StoredEntry): Generator<Cell, void, void> {
   for (const type of entry.storedTypes) {
     for (const [path, siblings] of entry.cells(type).all()) {
-      for (const { value } of siblings) yield* textsOf({ path, value })
+      for (const { value } of siblings) yield { path, value }
     }
   }
 }
