@@ -161,6 +161,22 @@ test('[PU12] find shows the history and the conflicts only to a caller that may 
   expect(await found(['proposed/', 'read'], ['proposed/b', 'admin'])).toEqual(['proposed/b conflict'])
 })
 
+test('[PU12] find shows the key of a premise only to a caller that may read the whole space', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  const space = node.space('s')
+  await space.record('zeta/secret').set({ price: 1 })
+  await space.transact((tx) =>
+    tx.record('acme/order').set({ price: tx.record('zeta/secret').get().value?.['price'] ?? 0 }),
+  )
+  const findOnNode = await finder(node)
+  const found = async (prefix: string) => {
+    const grants = [{ space: 's', prefix, permissions: ['read', 'admin'] } as const]
+    return (await findOnNode('secret', { id: 'token:t', agent: 'ann', grants })).map(({ key }) => key)
+  }
+  expect(await found('')).toContain('acme/order')
+  expect(await found('acme/')).toEqual([])
+})
+
 test('[PU11] find searches an entry that is too large for one response', async () => {
   await using node = await openNodeWithPlugins({ memory: true })
   const item = '.'.repeat(limits.valueBytes / 2)

@@ -6,7 +6,9 @@ import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { fromBinaryString } from '../../base/encoding/bytes.ts'
 import { isObject, type Value } from '../../base/encoding/value.ts'
 import { isSystemKey, winsPrefix } from '../../base/reserved-keys.ts'
-import type { Path } from '../../crdt/cell-model-and-merge.ts'
+import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
+import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
+import { isNoteOf } from '../../crdt/entry-notes.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { isTooLargeToRead } from '../../node/api/large-entry-pages.ts'
 import { allSidecarsOf } from '../../node/fleet/purges/purge-plan.ts'
@@ -37,6 +39,7 @@ export interface TextSearch {
 type SearchHost = Pick<SkeinNode, 'scans' | 'hooks'>
 
 interface Cell {
+  readonly type: TypeId
   readonly path: Path
   readonly value: Uint8Array | undefined
 }
@@ -97,34 +100,34 @@ async function findInCells(
   const deleted = new Set<string>()
   const excerpts = new Map<string, string>()
   const isWanted = (key: string): boolean => !excerpts.has(key) && isSearched(key)
-  const mayRead = (key: string, value: Cell['value']): boolean =>
-    hooks.every((each) => {
-      const keys = each.concernedKeys?.(key, value)
-      return keys === undefined || hasPermissionOnKeys(caller, 'read', space.name, keys)
-    })
-  /** `texts` are those of one value, or the reason for which it was written. */
-  const examine = (key: string, value: Cell['value'], texts: Iterable<string>): void => {
+  const mayRead = (key: string, cell: Cell | undefined): boolean => {
+    const concerned = hooks.map((each) => each.concernedKeys?.(key, cell?.value)).find((keys) => keys !== undefined)
+    const keys = cell !== undefined && namesPremises(cell) ? [] : concerned
+    return keys === undefined || hasPermissionOnKeys(caller, 'read', space.name, keys)
+  }
+  /** `texts` are those of the cell, or the reason for which it was written or its entry deleted. */
+  const examine = (key: string, cell: Cell | undefined, texts: Iterable<string>): void => {
     if (!isWanted(key)) return
     for (const text of texts) {
       const excerpt = search.excerptOf(text)
       if (excerpt === undefined) continue
-      if (mayRead(key, value)) excerpts.set(key, excerpt)
+      if (mayRead(key, cell)) excerpts.set(key, excerpt)
       return
     }
   }
   const examineEntry = (entry: StoredEntry): void => {
     if (!isWanted(entry.key)) return
-    if (!isTooLargeToRead(entry)) for (const cell of cellsOf(entry)) examine(entry.key, cell.value, textsOf(cell))
+    if (!isTooLargeToRead(entry)) for (const cell of cellsOf(entry)) examine(entry.key, cell, textsOf(cell))
     // The search of values has read the other large entries cell by cell.
     else if (isSystemKey(entry.key)) search.skipped()
   }
   const examineDelta = (delta: Delta, { replaced }: LogRow): void => {
     const { writes, clears, reason } = delta
     for (const cell of [...writes, ...decodeReplaced(space, delta, replaced).values])
-      examine(cell.key, cell.value, textsOf(cell))
+      examine(cell.key, cell, textsOf(cell))
     for (const { key } of clears) deleted.add(key)
     if (reason === undefined) return
-    for (const { key, value } of writes) examine(key, value, [reason])
+    for (const write of writes) examine(write.key, write, [reason])
     for (const { key } of clears) examine(key, undefined, [reason])
   }
   for await (const _examined of scans.entries(space, '', '', examineEntry, caller.id)) if (!search.hasTime()) break
@@ -142,7 +145,9 @@ export async function findInLargeEntry(
   entry: StoredEntry,
   search: TextSearch,
 ): Promise<string | undefined> {
-  for (const text of cellsOf(entry).flatMap(textsOf)) {
+  for (const text of cellsOf(entry)
+    .filter((cell) => !namesPremises(cell))
+    .flatMap(textsOf)) {
     const excerpt = search.excerptOf(text)
     if (excerpt !== undefined || !search.hasTime()) return excerpt
     await scans.pause(caller.id)
@@ -150,10 +155,15 @@ export async function findInLargeEntry(
   return undefined
 }
 
+/** Such a note has the keys of the other entries on which a write was based. */
+function namesPremises({ type, path }: Cell): boolean {
+  return type === notesTypeId && isNoteOf('basedOn', path)
+}
+
 function* cellsOf(entry: StoredEntry): Generator<Cell, void, void> {
   for (const type of entry.storedTypes) {
     for (const [path, siblings] of entry.cells(type).all()) {
-      for (const { value } of siblings) yield { path, value }
+      for (const { value } of siblings) yield { type, path, value }
     }
   }
 }
