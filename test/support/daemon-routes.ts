@@ -10,3 +10,4 @@ import { features } from '../../src/open/features.ts'
 const registry = await loadRegistry([...features(), ...defaultPlugins(), agentsPlugin])
 export const operations: readonly Operation[] = registry.operations
 export const routes: readonly Route[] = allRoutes(registry)
+export const subscriptionNames: readonly string[] = Array.from(registry.subscriptions.keys(), String)

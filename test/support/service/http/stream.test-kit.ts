@@ -8,7 +8,7 @@ export class StreamClient implements AsyncDisposable {
   readonly frames: Message[][] = []
   readonly closed: Promise<{ readonly code: number; readonly reason: string }>
   readonly #messages: Message[] = []
-  #wake: (() => void) | undefined
+  #arrived = Promise.withResolvers<void>()
   #id = 0
 
   private constructor(socket: WebSocket) {
@@ -17,7 +17,8 @@ export class StreamClient implements AsyncDisposable {
       const frame = JSON.parse(data.toString()) as Message[]
       this.frames.push(frame)
       this.#messages.push(...frame)
-      this.#wake?.()
+      this.#arrived.resolve()
+      this.#arrived = Promise.withResolvers()
     })
     this.closed = new Promise((resolve) => {
       socket.on('close', (code, reason) => resolve({ code, reason: reason.toString() }))
@@ -39,7 +40,7 @@ export class StreamClient implements AsyncDisposable {
     for (;;) {
       const at = this.#messages.findIndex(matches)
       if (at >= 0) return this.#messages.splice(at, 1)[0] as Message
-      await new Promise<void>((resolve) => (this.#wake = resolve))
+      await this.#arrived.promise
     }
   }
 
