@@ -33,7 +33,8 @@ export function withReadablePast(evidence: Conflict, derived: DerivedConflict, m
   }
   return {
     ...evidence,
-    decisions: decisions.filter(({ dot }) => hasDot(decided, dot)),
+    // Both lists have the same order. A dot would not do, because one delta may record several endings.
+    decisions: decisions.filter((_, at) => decided.some((each) => each === record.decisions[at])),
     proposals: proposals.filter(({ dot }) => hasDot(proposed, dot)),
     compensations: compensations.filter(({ key }) => actions.includes(key)),
     acknowledged: noteOf('acknowledged', evidence.acknowledged),
