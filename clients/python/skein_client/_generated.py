@@ -365,7 +365,7 @@ ERRORS: Final[Mapping[str, ErrorInfo]] = {
     "aborted": ErrorInfo(
         True,
         "unchanged",
-        "None.",
+        "Repeat the call if you still need it.",
     ),
     "unauthenticated": ErrorInfo(
         False,
