@@ -376,8 +376,8 @@ async function stateOfZeta({ hosts }: TenantFleet): Promise<readonly string[]> {
   const state: string[] = []
   for (const { name } of node.replica.spaces) {
     state.push(name)
-    for await (const { key, version } of node.space(name).entries())
-      if (name === 'vault' || key.includes('zeta')) state.push(`${name} ${key} ${version}`)
+    for await (const { key } of node.space(name).entries())
+      if (name === 'vault' || key.includes('zeta')) state.push(`${name} ${key} ${node.space(name).version(key)}`)
   }
   return state.sort()
 }

@@ -25,7 +25,7 @@ const tasks = [
   ...['acme-job/forZeta', 'zeta-job/forAcme'],
   ...['failed', 'dropped', 'later', 'question'].map((state) => `acme-job/after-${state}`),
 ]
-const writes = [
+const writes: readonly Arguments[] = [
   ...both((tenant) => [
     setFields(`rec/${tenant}/1`, { n: 2 }),
     { key: `set/${tenant}/1`, type: 'set', op: 'remove', values: ['x'] },
