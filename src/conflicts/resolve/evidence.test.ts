@@ -42,7 +42,7 @@ test('an earlier decision about many fields shows both sides of some, and says t
   expect(left.only().decisions).toMatchObject([{ isTruncated: true }])
 })
 
-test('an earlier decision shows no value of an entry that the conflict no longer names', () => {
+test('[M160] a reader of the whole space sees the decided values of an entry that the conflict no longer names', () => {
   const [history, left, right] = begin({ before: set('plan', { state: 'go' }) })
   set('plan', { state: 'secret' })(left)
   right.writeBasedOn(['plan'], 'mail', { sent: 'early' })
@@ -53,7 +53,7 @@ test('an earlier decision shows no value of an entry that the conflict no longer
   set('mail', { sent: 2 })(right)
   history.heal()
   expect(left.only().keys).toEqual(['mail'])
-  expect(decidedValues(left.only())).toEqual([['early']])
+  expect(decidedValues(left.only())).toEqual([expect.arrayContaining(['early', 'secret'])])
 })
 
 test('[M145] the summary of a violation names its rule and the records that it selects', () => {
