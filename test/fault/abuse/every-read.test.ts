@@ -59,27 +59,17 @@ const tenants = {
 /** Reads through which the control finds no marker. */
 const withoutMarkers = [
   // They return a count, a truth value or the state of something that the request names.
-  ...['hasElement', 'count', 'logCounts', 'taskCounts', 'purged', 'purgedAll', 'explainAgent', 'why_agent'],
+  ['hasElement', 'count', 'logCounts', 'taskCounts', 'purged', 'purgedAll', 'explainAgent', 'why_agent'],
   // They are about the fleet, or the declarations of a space.
-  ...['me', 'peers', 'visibility', 'synced', 'barrier', 'roster', 'joinTokenStatus', 'exportJoinToken', 'checkArbiter'],
-  ...[
-    'sync',
-    'verify',
-    'conflictStats',
-    'space',
-    'schemas',
-    'indexes',
-    'conflictActions',
-    'verifyAudit',
-    'benchProgress',
-  ],
+  ['me', 'peers', 'visibility', 'synced', 'barrier', 'roster', 'joinTokenStatus', 'exportJoinToken', 'checkArbiter'],
+  ['sync', 'verify', 'conflictStats', 'space', 'schemas', 'indexes', 'conflictActions', 'verifyAudit', 'benchProgress'],
   // This fleet has no outage, no running undo and no payments.
-  ...['timeline', 'undoProgress', 'customers'],
-]
+  ['timeline', 'undoProgress', 'customers'],
+].flat()
 /** What refuses every call of acme. */
 const closedToTenants = [
   // They need a permission on the node.
-  ...[
+  [
     'addToRoster',
     'setPeerAddress',
     'forget',
@@ -89,10 +79,10 @@ const closedToTenants = [
     'exportJoinToken',
     'evict',
   ],
-  ...['checkArbiter', 'acceptArbiter', 'revoke', 'verifyAudit', 'bench', 'benchProgress', 'stopBench'],
-  ...['GET /v1/backup', 'GET /metrics'],
+  ['checkArbiter', 'acceptArbiter', 'revoke', 'verifyAudit', 'bench', 'benchProgress', 'stopBench'],
+  ['GET /v1/backup', 'GET /metrics'],
   // They need one on the whole space.
-  ...[
+  [
     'deleteSpace',
     'dropSpace',
     'sync',
@@ -103,7 +93,7 @@ const closedToTenants = [
     'declareSchemas',
     'listPresence',
   ],
-  ...[
+  [
     'reclaimBudgets',
     'conflictStats',
     'audit',
@@ -114,8 +104,8 @@ const closedToTenants = [
     'resolve_conflict_group',
   ],
   // They need an arbiter, and a login code.
-  ...['releaseTask', 'POST /v1/codes/redeem'],
-]
+  ['releaseTask', 'POST /v1/codes/redeem'],
+].flat()
 /** What ends conflicts or erases entries comes last. */
 const destructive = ['resolve', 'resolveAll', 'undo', 'purge', 'purgeAll', 'delete']
 
@@ -349,7 +339,7 @@ function requestOf(url: string, route: EndpointSpec, args: Arguments): [url: str
     else if (where === 'body') body = route.body === argument ? value : { ...(body as object), [argument]: value }
     else if (where === 'query') query.set(name, text)
   }
-  return [`${url}${path}?${query}`, method, body]
+  return [`${url}${path}?${String(query)}`, method, body]
 }
 
 /** Opens a session with all tool sets, and returns a function that sends a request in it. */

@@ -51,7 +51,10 @@ export class OpenChannels implements AsyncDisposable {
     }
     for (const [name, args] of Object.entries(watches)) {
       await this.#subscribe(`watch: ${name}`, { do: 'watch', ...args })
-      await this.#fetch(`GET /v1/watch: ${name}`, `/v1/watch?${new URLSearchParams({ space, ...args } as never)}`)
+      await this.#fetch(
+        `GET /v1/watch: ${name}`,
+        `/v1/watch?${String(new URLSearchParams({ space, ...args } as never))}`,
+      )
     }
     await this.#subscribe('watch: groups', { do: 'watch', prefix, values: true, groups: true })
     await this.#subscribe('watch: space', { do: 'watch', values: true, since })

@@ -15,14 +15,21 @@ const both = <T>(make: (tenant: string) => readonly T[]): T[] => ['acme', 'zeta'
 const otherSpaces = ['vault', 'absent', ...deletedSpaces, 'memory', 'cloud', 'agents']
 export const namedKeys = [
   ...both((tenant) => typePrefixes.map((prefix) => `${prefix}/${tenant}/1`)),
-  ...['rec/zeta/2', 'rec/zeta/3', 'rec/acme/none', 'rec/acme/undone', 'order/acme/1', 'budget/acme/shared'],
-  ...['memory//authors', '.skein/rules'],
+  'rec/zeta/2',
+  'rec/zeta/3',
+  'rec/acme/none',
+  'rec/acme/undone',
+  'order/acme/1',
+  'budget/acme/shared',
+  'memory//authors',
+  '.skein/rules',
 ]
 const states = 'done ready failed unknown later running approval question answered dropped nightly flow step none'
 const tasks = [
   ...both((tenant) => states.split(' ').flatMap((state) => [`${tenant}-job/${state}`, `job/${tenant}/${state}`])),
   ...both((tenant) => [`skein:question/${tenant}-job/flow/q`]),
-  ...['acme-job/forZeta', 'zeta-job/forAcme'],
+  'acme-job/forZeta',
+  'zeta-job/forAcme',
   ...['failed', 'dropped', 'later', 'question'].map((state) => `acme-job/after-${state}`),
 ]
 const writes: readonly Arguments[] = [
@@ -57,7 +64,9 @@ const byArgument: Pools = {
   prefix: [
     ...both((tenant) => [`rec/${tenant}/`, `rec/${tenant}`, `.skein/task/${tenant}-`]),
     ...['user', 'seat', 'span', 'cost', 'budget', 'memory/customers'].map((prefix) => `${prefix}/acme/`),
-    ...['', 'rec/', '.skein/'],
+    '',
+    'rec/',
+    '.skein/',
   ],
   prefixes: both((tenant) => [[`item/${tenant}/`]]),
   announce: both((tenant) => [[`rec/${tenant}/1`]]),

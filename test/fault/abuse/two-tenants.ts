@@ -3,18 +3,19 @@
  * the place where it was put. Its keys are of two kinds: a test may name the plain ones, and never those with a marker.
  */
 import { connect } from '@skein/client'
-import { cluster } from '@skein/testing/cluster'
+import { cluster, type SizedCluster } from '@skein/testing/cluster'
 import { createWorker } from '@skein/worker'
 import { expect } from 'vitest'
 import { agentsPlugin } from '../../../packages/agents/plugin.ts'
 import { defaultPlugins } from '../../../packages/cli/daemon/plugins.ts'
 import type { ConflictEndpointOptions } from '../../../src/conflicts/driver/endpoint-options.ts'
 import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
-import { createHttp } from '../../../src/service/http/create-http-api.ts'
+import type { SkeinNode } from '../../../src/node/node.ts'
+import { createHttp, type HttpServer } from '../../../src/service/http/create-http-api.ts'
 import { nextMillisecond } from '../../support/next-millisecond.ts'
 import { isFullSize, sized } from '../../support/random-runs.ts'
 import { requesterOf } from '../../support/service/http/server.test-kit.ts'
-import { bearerOf, fileTokenOf, writeTokenFile } from '../../support/service/token-file.test-kit.ts'
+import { bearerOf, fileTokenOf, writeTokenFile, type TokenFile } from '../../support/service/token-file.test-kit.ts'
 import { marker, type Arguments } from './marked-arguments.ts'
 
 export const sharedSpace = 'crm'
@@ -35,7 +36,24 @@ export function placesIn(text: string): ReadonlySet<string> {
   return new RegExp(`(?<![\\w.])${markedNumber}(?!\\w)`).test(text) ? places.add('number') : places
 }
 
-export async function startTenantFleet(grants: Readonly<Record<string, readonly string[]>>) {
+/** Calls an operation, by default in the shared space, and throws if it fails. */
+type Call = <Response = Arguments>(name: string, args?: object, space?: string | null) => Promise<Response>
+
+export interface TenantFleet extends AsyncDisposable {
+  readonly hosts: SizedCluster<SkeinNode, 2>
+  /** That of the first node. */
+  readonly server: HttpServer
+  readonly urls: readonly [string, string]
+  readonly file: TokenFile
+  /** The places whose markers exist. */
+  readonly planted: Set<string>
+  /** Returns the marker of a place. */
+  readonly mark: (place: string) => string
+  readonly callerAt: (index: 0 | 1, agent: string) => Call
+  readonly boss: Call
+}
+
+export async function startTenantFleet(grants: Readonly<Record<string, readonly string[]>>): Promise<TenantFleet> {
   await using stack = new AsyncDisposableStack()
   const planted = new Set(['number'])
   const mark = (place: string): string => (planted.add(place.toLowerCase()), `${marker}0${place.toLowerCase()}0`)
@@ -63,7 +81,6 @@ export async function startTenantFleet(grants: Readonly<Record<string, readonly 
     stack.use(await createHttp({ node: hosts.nodes[index], port: 0, auth: 'token', tokens: file.tokens }))
   const [server, other] = [await serve(0), await serve(1)]
   const urls = [server.url, other.url] as const
-  /** Returns a function that calls operations, by default in the shared space, and throws if one fails. */
   const callerAt =
     (index: 0 | 1, agent: string) =>
     async <Response = Arguments>(name: string, args: object = {}, space: string | null = sharedSpace) => {
@@ -75,10 +92,7 @@ export async function startTenantFleet(grants: Readonly<Record<string, readonly 
   return Object.assign(stack.move(), { hosts, server, urls, file, planted, mark, callerAt, boss: callerAt(0, 'boss') })
 }
 
-export type TenantFleet = Awaited<ReturnType<typeof startTenantFleet>>
-type Call = TenantFleet['boss']
-
-export const setFields = (key: string, fields: object) => ({ key, type: 'record', op: 'set', fields })
+export const setFields = (key: string, fields: object): Arguments => ({ key, type: 'record', op: 'set', fields })
 const put = (call: Call, key: string, fields: object, more: object = {}) =>
   call('transact', { operations: [setFields(key, fields)], ...more })
 const plain = (place: string): string => place
