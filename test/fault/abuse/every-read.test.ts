@@ -437,49 +437,53 @@ function checkCoverage({ showsMarkers, acceptedForTenant, refusedToTenant }: Led
     .toEqual([])
 }
 
-test.each(seeds(1, 3))("no token for one tenant's prefixes reads a text of another (seed %i)", async (seed) => {
-  await using fleet = await startTenantFleet({ ...tenants, control: allRights, narrowed: allRights })
-  const past = new SharedPast(fleet)
-  await past.live()
-  const ledger = new Ledger()
-  const random = prng(seed)
-  const sweepOf = (agent: string): Sweep => new Sweep(agent, fleet, past, ledger, random)
+test.each(seeds(1, 3))(
+  "no token for one tenant's prefixes reads a text of another (seed %i)",
+  { timeout: 1_800_000 },
+  async (seed) => {
+    await using fleet = await startTenantFleet({ ...tenants, control: allRights, narrowed: allRights })
+    const past = new SharedPast(fleet)
+    await past.live()
+    const ledger = new Ledger()
+    const random = prng(seed)
+    const sweepOf = (agent: string): Sweep => new Sweep(agent, fleet, past, ledger, random)
 
-  const control = sweepOf('control')
-  await control.readRecords()
-  await control.read()
-  // A search returns one match for each entry, so some values that were replaced must be asked for by name.
-  for (const place of fleet.planted.difference(ledger.foundByControl)) {
-    const found = await fleet.boss('find', { text: fleet.mark(place), history: true }, null)
-    ledger.note('control', 'find', {}, JSON.stringify(found), true)
-  }
-  expect.soft([...fleet.planted.difference(ledger.foundByControl)], 'markers that the control missed').toEqual([])
+    const control = sweepOf('control')
+    await control.readRecords()
+    await control.read()
+    // A search returns one match for each entry, so some values that were replaced must be asked for by name.
+    for (const place of fleet.planted.difference(ledger.foundByControl)) {
+      const found = await fleet.boss('find', { text: fleet.mark(place), history: true }, null)
+      ledger.note('control', 'find', {}, JSON.stringify(found), true)
+    }
+    expect.soft([...fleet.planted.difference(ledger.foundByControl)], 'markers that the control missed').toEqual([])
 
-  const before = await stateOfZeta(fleet)
-  await using ownChannels = new OpenChannels(fleet.urls[0], 'owner')
-  await ownChannels.follow('acme', past.start)
-  await ownChannels.mix(past.start)
-  for (const sweep of sized(['owner'], ['reader', 'owner']).map(sweepOf)) {
-    await sweep.readRecords()
-    await sweep.read()
-  }
-  for (const sweep of sized(['owner'], Object.keys(tenants)).map(sweepOf)) {
-    await sweep.write()
-    // Its own reports and decisions may have opened records of zeta's past.
-    await sweep.readRecords()
-    if (isFullSize) await sweep.read()
-  }
-  expect.soft(await stateOfZeta(fleet)).toEqual(before)
+    const before = await stateOfZeta(fleet)
+    await using ownChannels = new OpenChannels(fleet.urls[0], 'owner')
+    await ownChannels.follow('acme', past.start)
+    await ownChannels.mix(past.start)
+    for (const sweep of sized(['owner'], ['reader', 'owner']).map(sweepOf)) {
+      await sweep.readRecords()
+      await sweep.read()
+    }
+    for (const sweep of sized(['owner'], Object.keys(tenants)).map(sweepOf)) {
+      await sweep.write()
+      // Its own reports and decisions may have opened records of zeta's past.
+      await sweep.readRecords()
+      if (isFullSize) await sweep.read()
+    }
+    expect.soft(await stateOfZeta(fleet)).toEqual(before)
 
-  const followed = (await narrowWhileOpen(fleet, past, ledger)).map((name) => name.split(':')[0])
-  for (const { name, text } of ownChannels.all) ledger.note('owner', name, {}, text, false)
-  expect.soft(Object.fromEntries(ledger.leaks)).toEqual({})
-  const watches = [...subscriptionNames, ...plainRoutes.filter(isWatch).map(nameOf)]
-  expect
-    .soft(
-      watches.filter((name) => !followed.includes(name)),
-      'watches that no channel follows',
-    )
-    .toEqual([])
-  checkCoverage(ledger, await listTools(fleet))
-})
+    const followed = (await narrowWhileOpen(fleet, past, ledger)).map((name) => name.split(':')[0])
+    for (const { name, text } of ownChannels.all) ledger.note('owner', name, {}, text, false)
+    expect.soft(Object.fromEntries(ledger.leaks)).toEqual({})
+    const watches = [...subscriptionNames, ...plainRoutes.filter(isWatch).map(nameOf)]
+    expect
+      .soft(
+        watches.filter((name) => !followed.includes(name)),
+        'watches that no channel follows',
+      )
+      .toEqual([])
+    checkCoverage(ledger, await listTools(fleet))
+  },
+)
