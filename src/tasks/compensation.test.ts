@@ -131,6 +131,21 @@ test('[EF13] a compensation that succeeds after another has replaced it escalate
   expect(await reason()).toBe('compensated')
 })
 
+test('[EF13] an effect that one side undoes and keeps after all, while the other undoes it, is escalated', async () => {
+  const { here, there, partition, heal } = await openShops()
+  await here.tasks.add(machine, rental)
+  await here.rent('m1')
+  await partition()
+  await here.tasks.decide(machine, 'undo')
+  await here.tasks.decide((await here.compensations())[0] ?? '', 'drop')
+  await there.tasks.decide(machine, 'undo')
+  await there.work((await there.compensations())[0] ?? '')
+  await heal()
+  expect(await here.reason()).toBe('compensated')
+  await here.tasks.decide(machine, 'drop')
+  expect(await here.state()).toBe('cancelled')
+})
+
 test('[EF10] a workflow whose compensation is cancelled is not done again, because steps may be gone', async () => {
   const { tasks, order, rent, work, state, compensations } = await openShop()
   await order('order/1', machine, rental, { result: 1 })

@@ -168,7 +168,7 @@ export function followCompensation(compensation: TaskEntry): void {
   const { decision, steps } = original
   const spared = creators.filter(({ isUndone, isRemoved }) => isUndone && !isRemoved)
   if (kind !== 'cancelled' || spared.length === 0 || steps.length > 0) return
-  mark(spared, { undone: false })
+  mark(spared, { undone: false, spared: creators[0].undo })
   if (decision?.choice !== 'undo' && decision?.choice !== 'retry') return
   writeDecision(entry, { ...decision, choice: 'done', receipt, isAutomatic: undefined })
   addRequest(entry, original)
