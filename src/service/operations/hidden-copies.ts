@@ -145,9 +145,7 @@ export async function findInLargeEntry(
   entry: StoredEntry,
   search: TextSearch,
 ): Promise<string | undefined> {
-  for (const text of cellsOf(entry)
-    .filter((cell) => !namesPremises(cell))
-    .flatMap(textsOf)) {
+  for (const text of textsOfEntry(entry)) {
     const excerpt = search.excerptOf(text)
     if (excerpt !== undefined || !search.hasTime()) return excerpt
     await scans.pause(caller.id)
@@ -158,6 +156,10 @@ export async function findInLargeEntry(
 /** Such a note has the keys of the other entries on which a write was based. */
 function namesPremises({ type, path }: Cell): boolean {
   return type === notesTypeId && isNoteOf('basedOn', path)
+}
+
+function* textsOfEntry(entry: StoredEntry): Generator<string, void, void> {
+  for (const cell of cellsOf(entry)) if (!namesPremises(cell)) yield* textsOf(cell)
 }
 
 function* cellsOf(entry: StoredEntry): Generator<Cell, void, void> {
