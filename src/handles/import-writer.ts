@@ -108,7 +108,7 @@ export class ImportWriter {
       for (const entry of this.#waiting.values()) if (!rejections.has(entry)) yield* this.#writeAlone(entry, rejections)
     }
     return Array.from(rejections, ([{ space, key, parts }, { code, message }]) => {
-      const { line, index } = parts[0]?.[0] as ImportStep
+      const { line = 0, index = 0 } = parts[0]?.[0] ?? {}
       return { space, key, line, code, message, isIncomplete: index > 1 }
     }).sort((a, b) => a.line - b.line)
   }
