@@ -122,8 +122,8 @@ function removedValues(cell: CellHistory, statements: readonly CellChange[]): Ce
   for (const [name, removers] of cell.removers) {
     const value = cell.values.get(name)
     if (value === undefined) continue
-    // An undo has removed what a node added to a record of the agent's, in row W.
-    if (isReservedField(cell) && removers.every(({ role }) => role === 'repair')) continue
+    // An undo has removed what a node or a pick added to a record of the agent's, in row W.
+    if ((isReservedField(cell) || cell.marksLoser(value)) && removers.every(({ role }) => role === 'repair')) continue
     // A value from before the incident counts as seen.
     const hadSeenValue = (change: IncidentChange): boolean => !cell.writers.has(name) || writerHadSeen(change, value)
     // The change would have removed the value too: it is a deletion that saw the value, or it saw the removal.

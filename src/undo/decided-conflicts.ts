@@ -14,7 +14,7 @@ import { isBetweenFacts } from '../conflicts/rules/meaning.ts'
 import { watches } from '../conflicts/rules/rule-interface.ts'
 import { question } from '../conflicts/rules/task-escalation.ts'
 import { recordIdOf } from '../conflicts/system-keys.ts'
-import { hasDot, type Sibling } from '../crdt/cell-model-and-merge.ts'
+import { hasDot, sameDot, type Sibling } from '../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../crdt/change-set.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { timeToMs } from '../crdt/hybrid-clock.ts'
@@ -61,6 +61,12 @@ export class DecidedConflicts {
       else if (isDamage) this.#addInput(key, cellKey(type, path))
       else if (id !== undefined && value !== undefined) this.#addLosses(id, delta, value)
     }
+  }
+
+  /** Reports whether the delta that was added last has made this entry lose. */
+  isLoss(key: string, delta: Dot): boolean {
+    const loss = this.losses.get(key)
+    return loss !== undefined && sameDot(loss, delta)
   }
 
   /** Returns a finding if the loser is still as its pick has left it. */

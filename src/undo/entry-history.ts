@@ -33,6 +33,8 @@ export interface IncidentChange extends Dot {
   readonly isConditional: boolean
   /** It decides a conflict. Its removals reject values in favour of others, and do not empty a field. */
   readonly isPick: boolean
+  /** It gives the entry the `loser` fields of a rule, in a conflict that the agent's writes may have caused. */
+  readonly isLoss: boolean
 }
 
 export interface CellChange extends Field {
@@ -125,6 +127,12 @@ export class CellHistory implements Field {
 
   isOwnValue(name: string): boolean {
     return (this.writers.get(name)?.change.role ?? 'other') !== 'other'
+  }
+
+  /** Reports whether a value only says that the entry has lost, and has replaced nothing of another agent's. */
+  marksLoser(value: Dot): boolean {
+    const write = this.writers.get(dotName(value))
+    return write?.change.isLoss === true && write.supersedes.every((dot) => this.isOwnValue(dotName(dot)))
   }
 
   /** Returns the newest of the values that a change superseded, which is the one that its writer could read. */

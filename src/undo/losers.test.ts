@@ -26,11 +26,12 @@ async function incident(prepare: (space: SpaceHandle) => unknown = () => undefin
       await node.conflicts.resolve(id, { revision, choice: { kind: 'pick', side: side?.name ?? '' } })
     }
   }
-  async function lost(options: Partial<AgentUndoOptions> = {}): Promise<string[]> {
-    const { review } = await space.undo({ by: 'rogue', since, ...options })
+  const undo = (options: Partial<AgentUndoOptions> = {}) => space.undo({ by: 'rogue', since, ...options })
+  async function lost(options?: Partial<AgentUndoOptions>): Promise<string[]> {
+    const { review } = await undo(options)
     return review.flatMap(({ key, cause }) => (cause === 'lost' ? key : []))
   }
-  return { space, rogue: space.as({ agent: 'rogue' }), decide, lost }
+  return { space, rogue: space.as({ agent: 'rogue' }), decide, undo, lost }
 }
 
 test('[UN11] a loser is listed until it is written back or deleted', async () => {
@@ -101,4 +102,34 @@ test('[UN11] a record that has lost to a fixed release is not listed', async () 
   space.record('guest').set({ room: 1, from: 3, to: 5 })
   await decide(overlap)
   expect(await lost({ until })).toEqual([])
+})
+
+const stay = { room: 1, from: 1, to: 9 }
+const email = { rule: 'unique', field: 'email', loser: { email: null } } as const
+const quantity = { rule: 'bound', by: ['room'], field: 'n', max: 3, loser: { n: 0 } } as const
+
+test.each([
+  { rule: overlap, fields: stay },
+  { rule: overlap, fields: { ...stay, status: 'confirmed' } },
+  { rule: email, fields: { email: 'a@example.com' } },
+  { rule: quantity, fields: { room: 1, n: 2 } },
+])("[UN11] the agent's own record $fields goes with what it got as a loser", async ({ rule, fields }) => {
+  const { space, rogue, decide, undo } = await incident()
+  space.record('good').set(fields)
+  rogue.record('bad').set(fields)
+  await decide(rule, 'good')
+  const asLoser = space.record('bad').get().value
+  for (const by of ['rogue', 'rogue', 'undo:rogue', 'rogue']) {
+    expect(await undo({ by })).toMatchObject({ complete: true, review: [], overwritten: [] })
+    expect(space.read('bad')?.value).toEqual(by === 'rogue' ? undefined : asLoser)
+  }
+})
+
+test("[UN11] the agent's own record stays if another agent's value has lost in it", async () => {
+  const { space, rogue, decide, undo } = await incident()
+  rogue.record('bad').set({ email: 'a@example.com' })
+  rogue.record('shared').set({ name: 'x' })
+  space.record('shared').set({ email: 'a@example.com' })
+  await decide(email, 'bad')
+  expect((await undo()).review).toMatchObject([{ key: 'shared', cause: 'created' }])
 })
