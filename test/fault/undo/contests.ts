@@ -1,7 +1,7 @@
 /**
  * Records that compete for a place under a rule with a `loser`. The two sides of a partition each take the same places, and a
  * policy decides after the heal, before the undo or during it. The promise: a good record that has lost to a rogue's is
- * listed, one that has lost to a good record is not, and no rogue keeps a place unlisted.
+ * listed, one that has lost to a good record is not, and nothing remains of a rogue's.
  */
 import type { SkeinClient } from '../../../packages/client/index.ts'
 import type { Prng } from '../../../src/base/prng.ts'
@@ -67,7 +67,7 @@ export class Contests {
       const hasPlace = value?.['status'] === 'confirmed' && value['place'] !== null
       const causes = review.flatMap((finding) => (finding.key === key ? finding.cause : []))
       const hasLost = isAgainstRogue && !hasPlace
-      const isRight = isRogue ? value === undefined || causes.length > 0 : String(causes) === (hasLost ? 'lost' : '')
+      const isRight = (!isRogue || value === undefined) && String(causes) === (hasLost ? 'lost' : '')
       if (!isRight) violations.push(`${key} is ${JSON.stringify(value)}, and is listed as [${String(causes)}]`)
       if (hasLost) this.losers++
     }
