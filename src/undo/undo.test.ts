@@ -672,6 +672,14 @@ test("[UN1] an amount that has expired with the agent's lifetime is listed, even
   expect(causesOf((await undo({ amounts: ['n'] })).review)).toEqual(['r n builds_on'])
 })
 
+test('[UN1] a later write that has reached the end of its own lifetime needs no person', async () => {
+  const { space, rogue, good, undo, value } = await incident((space) => space.register('load').set(1))
+  rogue.register('load').set(2)
+  good.register('load').set(3, { ttlMs: 2 })
+  await untilRemoved(space, 'load')
+  expect([(await undo()).review, value('load')]).toEqual([[], undefined])
+})
+
 test('[UN3][UN4] it refuses a time that the log does not reach, and no caller may use its name', async () => {
   const { space, since, undo } = await incident((space) => space.register('r').set(1))
   await expect(undo({ since: since - 60_000 })).rejects.toMatchObject({

@@ -28,7 +28,7 @@ export const undoFaults: readonly Fault[] = [
   {
     name: 'undo: a write that builds on the damage is not listed',
     file: 'src/undo/entry-rule.ts',
-    find: "if (mayNeedPerson && later.isDamaged(final)) return listAs('builds_on')",
+    find: "if (mayNeedPerson && !isGone && later.isDamaged(final)) return listAs('builds_on')",
     replace: '',
     tests,
   },
