@@ -5,6 +5,7 @@ import { expect, test, vi } from 'vitest'
 import { connect } from '../../../packages/client/index.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { defineSpace } from '../../index.ts'
 import { TokenStore } from '../auth/tokens.ts'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 
@@ -174,4 +175,27 @@ test.each(['deltas', 'a snapshot'])('[PU8] what arrives by %s after the scan lea
   await space.purge({ prefixes: ['c/'] })
   expect(await Array.fromAsync(space.entries(), ({ key }) => key)).toEqual(['c/budget', 'other'])
   for (const key of ['c/1599', 'c/new']) expect(JSON.stringify(await space.history(key))).not.toContain('secret')
+})
+
+test('[PU16] a purge names only the reopened conflicts that its caller could read', async () => {
+  await using folder = await temporaryDir()
+  const tokens = new TokenStore(folder.path('tokens.json'))
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
+  const grants = [{ space: 's', prefix: 'ada/', permissions: ['admin', 'read'] }] as const
+  await using client = await connect({ node: it.server.url, token: tokens.create({ agent: 'ada', grants }).token })
+  const groups = { own: ['ada/1', 'ada/2', 'ada/3'], shared: ['ada/4', 'eve/1', 'eve/2'] }
+  for (const [name, keys] of Object.entries(groups))
+    for (const key of keys) it.node.space('s').record(key).set({ name })
+  it.node.space('s', defineSpace({ rules: [{ rule: 'unique', field: 'name' }] }))
+  const open = () => Array.fromAsync(it.node.conflicts.list())
+  await expect.poll(open).toHaveLength(2)
+  const decided = await open()
+  for (const { id, revision } of decided)
+    await it.node.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+  const own = decided.find(({ keys }) => keys.includes('ada/1'))?.id
+  for (const dryRun of [true, false]) {
+    const { reopenedConflicts } = await client.space('s').purge({ keys: ['ada/1', 'ada/4'] }, { dryRun })
+    expect(reopenedConflicts).toEqual([own])
+  }
+  expect(await open()).toHaveLength(2)
 })

@@ -19,7 +19,7 @@ import { decodeReplaced } from '../../../replica/log/replaced-values.ts'
 import type { WriteOptions } from '../../../replica/replica.ts'
 import type { Space } from '../../../replica/space.ts'
 import type { NodeCore } from '../../driver/node-core-interface.ts'
-import type { NodeHooks, PurgedWith, RemnantOf } from '../../hooks.ts'
+import type { NodeHooks, PurgedWith, RemnantOf, ReopenedConflict } from '../../hooks.ts'
 import type { EntryScans } from '../../storage/entry-scans.ts'
 
 // With keys of the maximum length, these keep a record below `limits.valueBytes` and a delta below `limits.deltaBytes`.
@@ -52,7 +52,7 @@ export interface PurgePlan extends KeySelection {
   readonly remnantBytes: ReadonlyMap<string, number>
   /** Why the purge must be forced, for each such match. */
   readonly objections: readonly string[]
-  reopenedConflicts(this: void, isWritten: boolean): readonly string[]
+  reopenedConflicts(this: void, isWritten: boolean): readonly ReopenedConflict[]
 }
 
 type Author = Omit<WriteOptions, 'nowMs'>
