@@ -2,6 +2,7 @@
  * Finds the conflicts that the agent has decided, or that a policy has decided as it proposed, and the entries that have
  * lost a pick because of the agent's writes. A decision cannot be withdrawn, so the undo lists their entries.
  */
+import { equalBytes } from '../base/encoding/bytes.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import { asFields } from '../base/encoding/value.ts'
 import { isPolicyAgent, isSystemKey } from '../base/reserved-keys.ts'
@@ -14,7 +15,7 @@ import { isBetweenFacts } from '../conflicts/rules/meaning.ts'
 import { watches } from '../conflicts/rules/rule-interface.ts'
 import { question } from '../conflicts/rules/task-escalation.ts'
 import { recordIdOf } from '../conflicts/system-keys.ts'
-import { hasDot, sameDot, type Sibling } from '../crdt/cell-model-and-merge.ts'
+import { sameDot, type Path, type Sibling } from '../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../crdt/change-set.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { timeToMs } from '../crdt/hybrid-clock.ts'
@@ -35,6 +36,7 @@ interface Loss extends Dot {
   readonly id: string
   readonly agent: string
   readonly isDeleted: boolean
+  readonly fields: readonly { readonly path: Path; readonly value: Uint8Array }[]
 }
 
 export class DecidedConflicts {
@@ -73,9 +75,17 @@ export class DecidedConflicts {
   findingOfLoser(space: Space, key: string): UndoFinding | undefined {
     const loss = this.losses.get(key) as Loss
     const entry = space.entry(key)
+    // An undo writes a field anew if the agent has removed it since.
+    const isOfPick = (shown: Sibling, value: Uint8Array): boolean =>
+      sameDot(shown, loss) || (roleOf(shown, this.#scope.by) === 'repair' && equalBytes(shown.value, value))
     const isUnchanged = loss.isDeleted
       ? entry.types().length === 0
-      : Array.from(entry.cells(recordType.id).all()).some(([, siblings]) => hasDot(siblings, loss))
+      : loss.fields.some(({ path, value }) =>
+          entry
+            .cells(recordType.id)
+            .get(path)
+            .some((shown) => isOfPick(shown, value)),
+        )
     if (!isUnchanged) return undefined
     return { ...findingOf(key, 'lost'), writer: loss.agent, command: ['conflicts', 'show', loss.id] }
   }
@@ -108,8 +118,14 @@ export class DecidedConflicts {
     const { origin, seq, time, agent, writes, clears } = delta
     const [decision] = parseDecision({ origin, seq, time, agent, value })
     if (decision?.choice.kind !== 'pick' || !decision.reasons.some((reason) => this.#restsOnDamage(reason))) return
-    for (const { key } of [...writes, ...clears].filter((change) => !isSystemKey(change.key)))
-      this.losses.set(key, { id, origin, seq, agent, isDeleted: clears.some((clear) => clear.key === key) })
+    for (const { key } of [...writes, ...clears].filter((change) => !isSystemKey(change.key))) {
+      const fields = writes.flatMap((write) =>
+        write.key === key && write.type === recordType.id && write.value !== undefined
+          ? { path: write.path, value: Uint8Array.from(write.value) }
+          : [],
+      )
+      this.losses.set(key, { id, origin, seq, agent, fields, isDeleted: clears.some((clear) => clear.key === key) })
+    }
   }
 
   #restsOnDamage(reason: Reason): boolean {

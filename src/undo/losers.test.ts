@@ -49,6 +49,17 @@ test('[UN11] a loser is listed until it is written back or deleted', async () =>
   expect(await lost()).toEqual(['guest/3'])
 })
 
+test('[UN11] a loser that the agent has since deleted is restored as a loser, and listed', async () => {
+  const { space, rogue, decide, lost } = await incident()
+  rogue.record('bad').set({ room: 1, from: 1, to: 9 })
+  space.record('guest').set({ room: 1, from: 3, to: 5 })
+  await decide(overlap)
+  rogue.delete('guest')
+  expect(await lost()).toEqual(['guest'])
+  space.record('guest').set({ status: 'confirmed' })
+  expect(await lost()).toEqual([])
+})
+
 test('[UN11] a record whose unique value was taken away is listed', async () => {
   const { space, rogue, decide, lost } = await incident()
   rogue.record('bad').set({ email: 'a@example.com' })
@@ -108,7 +119,7 @@ const stay = { room: 1, from: 1, to: 9 }
 const email = { rule: 'unique', field: 'email', loser: { email: null } } as const
 const quantity = { rule: 'bound', by: ['room'], field: 'n', max: 3, loser: { n: 0 } } as const
 
-test.each([
+test.each<{ rule: RuleDeclaration; fields: Record<string, string | number> }>([
   { rule: overlap, fields: stay },
   { rule: overlap, fields: { ...stay, status: 'confirmed' } },
   { rule: email, fields: { email: 'a@example.com' } },
