@@ -66,6 +66,6 @@ export const driftOperations = [
       'store_failed',
       'not_found',
     ],
-    run: (service, caller, args) => verifyTask(service, caller, args),
+    run: (service, caller, args, signal) => verifyTask(service, caller, args, signal),
   }),
 ]

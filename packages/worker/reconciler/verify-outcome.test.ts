@@ -1,7 +1,9 @@
 /** Escalations that can be decided quickly: the current state, the risk, and the recommended choice first. */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { createWorker, type ObservedResource, type ResourceAdapter } from '../index.ts'
 import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
+import { bearerOf, writeTokenFile } from '../../../test/support/service/token-file.test-kit.ts'
 import type { TaskView } from '../../../src/tasks/task-view.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
@@ -88,4 +90,24 @@ test('[QU2] verifying an escalation about a resource shows its observed state, w
   })
   stop.abort()
   await working
+})
+
+test('[W10] a caller whose grants change while the provider is queried does not get the answer', async () => {
+  await using file = await writeTokenFile({ ada: ['read,approve:cloud'] })
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens: file.tokens })
+  const space = it.node.space('cloud')
+  const run = async (): Promise<string> => Promise.reject(new Error('timeout'))
+  const once = { receipt: (id: string) => id, find: async () => undefined, visibilityDelayMs: 0 }
+  const mail = createWorker(space).task('mail', { key: (to: string) => to, attempts: 1, run, once })
+  await expect(mail('bob')).rejects.toMatchObject({ code: 'task_escalated' })
+  const response = it.request('POST', '/v1/tasks/cloud/verify', {
+    headers: bearerOf('ada'),
+    body: { task: 'mail/bob' },
+  })
+  const { id = '', attempt = '' } = (await space.tasks.next(['mail:find'], { waitMs: 5000 })) ?? {}
+
+  file.grant({ ada: ['read:other'] })
+  await sleep(1000)
+  await space.tasks.finish(id, attempt, { result: { at: Date.now(), receipt: 'secret' } })
+  expect((await response).body).toMatchObject({ code: 'aborted' })
 })

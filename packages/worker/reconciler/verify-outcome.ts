@@ -25,6 +25,7 @@ export async function verifyTask(
   service: Service,
   caller: Caller,
   { space: name, task: id }: { readonly space: string; readonly task: string },
+  signal: AbortSignal | undefined,
 ): Promise<TaskView> {
   requirePermission(caller, 'approve', name, keyOfTask(id))
   requirePermission(caller, 'read', name, keyOfTask(id))
@@ -38,6 +39,8 @@ export async function verifyTask(
     escalation.canVerify === true
       ? await queryProvider(space, task, nowMs)
       : await observeResource(service, caller, space, task)
+  // The caller may have lost its grants during the wait.
+  if (signal?.aborted === true) throw new SkeinError('aborted', 'the request ended while the provider was queried')
   if (observation === undefined) return task
   const choices = optionsAfterObservation(escalation.choices, observation)
   return { ...task, escalation: { ...escalation, observation, choices, advice: adviceOf(escalation.reason, choices) } }

@@ -23,7 +23,16 @@ async function serveShop() {
   for (const key of ['public/1', 'salary/1']) await shop.record(key).set({ n: 0 })
   const narrow = (): void => file.grant({ ada: ['read,write:shop/public/', 'work,read:shop/.skein/task/pack/'] })
   const waiting = (): number => server.usage().find(({ resource }) => resource === 'watches')?.count ?? 0
-  return Object.assign(stack.move(), { file, shop, url: server.url, request, narrow, waiting })
+  return Object.assign(stack.move(), {
+    node,
+    service: server.service,
+    file,
+    shop,
+    url: server.url,
+    request,
+    narrow,
+    waiting,
+  })
 }
 
 test('[W10] a change reaches what is open within a second, however the file and the stream are checked in turn', async () => {
@@ -157,4 +166,29 @@ test('[W10] an MCP subscription ends, and a new one covers what is still allowed
   await client.listen({ resourceSubscriptions: [kept] })
   for (const key of ['salary/1', 'public/1']) await it.shop.record(key).set({ n: 1 })
   await expect.poll(() => updated).toEqual([kept])
+})
+
+test('[W10] an action that waits for replication succeeds, and shows nothing that was written meanwhile', async () => {
+  await using it = await serveShop()
+  it.file.grant({ ada: ['read,resolve:shop'] })
+  const { result: conflict } = it.node.conflicts.raise({ space: 'shop', keys: ['salary/1'], reason: 'too low' })
+  const call = (name: string, body: object = {}) =>
+    it.request('POST', `/v1/call/${name}`, { headers, body: { conflict, ...body } })
+  await expect.poll(async () => (await call('ack')).status).toBe(200)
+  const replicated = Promise.withResolvers<void>()
+  const { fleet } = it.service
+  const reached = fleet.reached.bind(fleet)
+  const waits = vi
+    .spyOn(fleet, 'reached')
+    .mockImplementation((...args) => replicated.promise.then(() => reached(...args)))
+  const response = call('assign', { to: 'bob', wait: 'all' })
+  await expect.poll(() => waits).toHaveBeenCalled()
+
+  it.narrow()
+  await expect.poll(async () => (await call('conflict')).status).toBe(403)
+  await it.shop.record('salary/1').set({ n: 'secret' })
+  replicated.resolve()
+  const { status, body } = await response
+  expect([status, body['changed']]).toEqual([200, true])
+  expect(JSON.stringify(body)).not.toContain('secret')
 })
