@@ -186,3 +186,28 @@ test('[M160] a decision of 0.11 whose keys may be cut short concerns the whole s
   }
   expect([15, 43].map((count) => concernedKeys(decisionAbout(count)).length)).toEqual([15, 0])
 })
+
+test('[PU11] a purge erases the notes and proposals about an entry that has left the conflict', async () => {
+  await using it = await shareAddress()
+  await it.triage('zeta', correction)
+  await it.setAddress(zeta, 'other')
+  // This replaces the keys in the head of the record.
+  await it.act('assign', { to: 'acme', reason: 'acme-assign' })
+  expect(await it.finds('boss', 'zeta-')).toBe(true)
+  await it.node.space(space).purge(zeta)
+  expect(await it.finds('boss', 'zeta-')).toBe(false)
+  expect(await it.read('boss')).toMatchObject({ state: 'open', keys: ['user/acme/0', 'user/acme/1'], proposals: [] })
+})
+
+test('[PU11] a purge of what `find` shows erases such a note also if only the log still has it', async () => {
+  await using it = await shareAddress()
+  await it.act('assign', { to: 'zeta', reason: 'zeta-assign' })
+  await it.setAddress(zeta, 'other')
+  await it.act('assign', { to: 'acme', reason: 'acme-assign' })
+  await it.node.space(space).purge(zeta)
+  expect(JSON.stringify(await it.call('boss', 'find', { text: 'zeta-', history: true }))).toContain(
+    '"key":"user/acme/0"',
+  )
+  await it.node.space(space).purge('user/acme/0')
+  expect(await it.finds('boss', 'zeta-')).toBe(false)
+})
