@@ -90,7 +90,8 @@ export class History {
     const opening = random.chance(0.4) ? random.pick(openings) : undefined
     this.#opening = opening
     const hasSides = opening?.moves.some(([action]) => action === 'partition') === true
-    this.#fleet = new VirtualDeployment(random.pick(hasSides ? [2, 2, 3] : [1, 2, 2, 2, 3]), dir, random.fork(1))
+    const hosts = random.pick(hasSides ? [2, 2, 3] : [1, 2, 2, 2, 3])
+    this.#fleet = new VirtualDeployment(opening?.hosts ?? hosts, dir, random.fork(1))
     this.#provider = new Provider(random.fork(2), (action, detail) => this.#log(action, detail), opening?.faults)
     this.#oracle = new Oracle(this.#provider)
     this.#effects = random

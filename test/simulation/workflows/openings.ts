@@ -8,6 +8,8 @@ import type { Fault } from './provider.ts'
 
 export interface Opening {
   readonly faults?: readonly Fault[]
+  /** Only on one host can the oracle tell that a suspected duplicate is false. */
+  readonly hosts?: 1
   /** Each action waits until it finds a task, or the one with that id. The side is 0 or 1. */
   readonly moves: readonly (readonly [action: Action, side?: number, id?: string])[]
 }
@@ -15,7 +17,7 @@ export interface Opening {
 /** There is one effect. `flow/a` requests it and then asks. `flow/b` requests it through `flow/child`. */
 export const openings: readonly Opening[] = [
   { faults: ['refused'], moves: [['call'], ['undoStep']] },
-  { faults: ['lost'], moves: [['call'], ['undoStep'], ['call']] },
+  { faults: ['lost'], hosts: 1, moves: [['call'], ['undoStep'], ['call']] },
   { faults: ['lost', 'late'], moves: [['call'], ['undoStep'], ['cancelCompensation']] },
   { faults: ['rejected'], moves: [['call'], ['undoStep'], ['partition'], ['cancelCompensation', 1]] },
   { moves: [['callChild'], ['undoStep'], ['start', 0, 'flow/b']] },
