@@ -4,7 +4,7 @@ import type { Difference } from '../../src/tasks/drift/drift-types.ts'
 import { check } from '../../src/base/schema.ts'
 import { parseAgent, agentSchema, checkWithPlan, parseHolds, parsePlan, planSchema, withPlan } from './manifest.ts'
 import type { AgentRecord, AgentPlan } from './manifest.ts'
-import { agentConditionsOf, agentPhase } from './conditions.ts'
+import { agentConditionsOf, agentPhase, rolledBackText } from './conditions.ts'
 import type { AgentCondition, Conditions, AgentObservation, ChildObservation } from './conditions.ts'
 import { beginObserveOnly, observeOnlyUntil } from './observe-only.ts'
 import { chooseHost, childResourcesOf, type AgentContext } from './child-resources.ts'
@@ -321,6 +321,22 @@ test('a changed plan rolls out to one agent, a tenth and then all, and rolls bac
   record = before
   const escalated = { agent: 'a-7', conditions: { Ready: { ...degraded, reason: 'asks' } } }
   expect(advance(13 * minuteMs, [...agents, escalated])).toBe(0)
+
+  // An agent that has spent more than a lowered allowance is no fault of the plan, unless something else fails too.
+  record = before
+  const ModelReady = { ...degraded, reason: 'no_tokens' }
+  const exhausted = (more?: object): { agent: string; conditions: Conditions & { Ready: AgentCondition } }[] => [
+    { agent: 'a-7', conditions: { Ready: { ...degraded, says: 'ModelReady: exhausted' }, ModelReady, ...more } },
+  ]
+  expect(advance(13 * minuteMs, exhausted())).toBe(100)
+  for (const more of [
+    { Running: degraded },
+    { Reachable: degraded },
+    { Ready: { ...degraded, says: rolledBackText } },
+  ]) {
+    record = before
+    expect(advance(13 * minuteMs, exhausted(more))).toBe(0)
+  }
 
   record = before
   expect(advance(13 * minuteMs)).toBe(100)

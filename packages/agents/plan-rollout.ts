@@ -10,7 +10,7 @@ import { asFields, type Fields } from '@skein/core/base'
 import { integer, object, oneOf, parseLenient, string, type ValueOf } from '@skein/core/schema'
 import { parsePlan, type AgentPlan } from './manifest.ts'
 import { wrapInCell, manifestFieldsOf, unwrapCell } from './three-way-merge.ts'
-import type { Conditions } from './conditions.ts'
+import { rolledBackText, type Conditions } from './conditions.ts'
 
 /**
  * `first` is the canary agent, `at` the wall-clock start of the stage, and `stopped` the reason why the plan was rolled
@@ -74,14 +74,21 @@ export function advanceRollout(
 }
 
 /** Returns the time at which this agent reverts to the previous plan unless it recovers. */
-export function revertsAt(agent: string, record: unknown, { Ready }: Conditions): number | undefined {
+export function revertsAt(agent: string, record: unknown, conditions: Conditions): number | undefined {
   const current = parseRollout(record)
+  const { Ready } = conditions
   // The reason `asks`, which means that an escalation is open, also counts as unhealthy. An agent in a crash loop gets
   // that reason, because it is escalated after its third exit.
-  const isUnhealthy = Ready?.reason === 'degraded' || Ready?.reason === 'asks'
+  const isUnhealthy = (Ready?.reason === 'degraded' && !isOnlyOutOfTokens(conditions)) || Ready?.reason === 'asks'
   return current !== undefined && isUnhealthy && Ready.since >= current.at && reaches(current, agent)
     ? Ready.since + soakTimeMs
     : undefined
+}
+
+/** An agent that has spent its allowance shows no fault of the plan, which may have lowered it on purpose. */
+function isOnlyOutOfTokens({ Running, ModelReady, Reachable, Ready }: Conditions): boolean {
+  const hasOtherFault = Running?.is === 'no' || Reachable?.is === 'no' || Ready?.says === rolledBackText
+  return ModelReady?.reason === 'no_tokens' && !hasOtherFault
 }
 
 /**
