@@ -40,9 +40,8 @@ async function inspect(service: Service, caller: Caller, scope: HealthScope): Pr
   const now = service.node.now()
   const managed = await managedSpaces(service, scope.spaces)
   const spaces = (): readonly string[] => scope.spaces.filter((space) => managed.has(space))
-  const agents = (
-    await Promise.all(spaces().map((space) => listActiveAgents(service, caller, space, isIsolated)))
-  ).flat()
+  const listed = (await Promise.all(spaces().map((space) => agentsOf(service, caller, space, isIsolated)))).flat()
+  const agents = listed.filter(({ status }) => !inactivePhases.includes(status.phase))
   // Collect the agents that are down. If this node is isolated, leave out agents on hosts that it cannot reach, because
   // it cannot know whether they are running.
   const down = agents.filter((agent) => isDown(agent, now) && !(isIsolated && isLost(agent)))
@@ -61,6 +60,7 @@ async function inspect(service: Service, caller: Caller, scope: HealthScope): Pr
       ...(await Promise.all(spaces().map((space) => rolloutProblems(service, caller, space)))).flat(),
       ...agents.filter(({ conditions }) => conditions.Running?.reason === 'copy').map(duplicateAgentProblem),
       ...refusedRuntimeProblems(agents),
+      ...unstoppedAgentProblems(listed),
     ],
     explains: (symptom) => down.some((agent) => isSymptomOf(agent, symptom)),
     headline: (all) => summarize(all, affected),
@@ -139,7 +139,7 @@ interface Agent extends ManagedAgent {
  */
 const inactivePhases: readonly unknown[] = ['deleting', 'stopping', 'stopped', 'unpaid']
 
-async function listActiveAgents(
+async function agentsOf(
   service: Service,
   caller: Caller,
   space: string,
@@ -147,13 +147,11 @@ async function listActiveAgents(
 ): Promise<readonly Agent[]> {
   const plan = (id = ''): unknown => recordOf(service.node.space(space).as({ local: true }), desiredKey('plan', id))
   const all = await Array.fromAsync(listManagedAgents(service, caller, space, isIsolated))
-  return all
-    .filter(({ status }) => !inactivePhases.includes(status.phase))
-    .map((agent) => ({
-      ...agent,
-      space,
-      rollbackAt: revertsAt(agent.agent, plan(agent.status.plan), agent.conditions),
-    }))
+  return all.map((agent) => ({
+    ...agent,
+    space,
+    rollbackAt: revertsAt(agent.agent, plan(agent.status.plan), agent.conditions),
+  }))
 }
 
 const isLost = ({ conditions: { Running } }: Agent): boolean =>
@@ -251,6 +249,18 @@ function refusedRuntimeProblems(agents: readonly Agent[]): readonly HealthProble
     "If you trust this runtime, add it to `agents.allow` in that host's skein.yaml and restart its node.",
   ] as const
   return [createProblem('drift', texts, ['agents'], { count: refused.length, space: first.space })]
+}
+
+/** Reports agents that something keeps from being stopped. */
+function unstoppedAgentProblems(agents: readonly Agent[]): readonly HealthProblem[] {
+  const blocked = agents.filter(({ status, cause }) => status.phase === 'stopping' && cause?.reason !== 'stopping')
+  const [first] = blocked
+  if (first?.cause === undefined) return []
+  const { message, next, remedy = next } = first.cause
+  const subject = blocked.length === 1 ? first.agent : `${first.agent} and ${blocked.length - 1} more`
+  const summary = `${subject} should be stopped, but ${blocked.length === 1 ? 'was' : 'were'} last seen running`
+  const texts = [summary, `${capitalize(message)}.`, `${capitalize(remedy)}.`] as const
+  return [createProblem('drift', texts, ['agents'], { count: blocked.length, space: first.space })]
 }
 
 function duplicateAgentProblem({ agent, space, status: { tenant }, conditions: { Running } }: Agent): HealthProblem {

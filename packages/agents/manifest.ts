@@ -240,8 +240,9 @@ export type AgentRecord = AgentManifest & {
   /** The directory from which the manifest was applied, for `--prune`. */
   readonly from?: string
   /**
-   * Set if the manifest was applied with `--now` or after a preview of its changes. That change is exempt from the
-   * observe-only mode. The controller removes the field once the change is in effect, or repairs are enabled.
+   * Set if the manifest was applied with `--now` or after a preview of its changes. The agent is then exempt from the
+   * observe-only mode. The controller removes the field once repairs are enabled. If an operator has disabled them, it
+   * does so as soon as the change is in effect.
    */
   readonly now?: true
   readonly deleting?: ValueOf<typeof deleting>

@@ -35,6 +35,11 @@ export function areRepairsOn(record: unknown, nowMs: number): boolean {
   return Object.keys(asFields(record)).length > 0 && observeOnlyUntil(record) <= nowMs
 }
 
+/** Reports whether an operator has disabled repairs. Unlike a new controller's period, that does not end by itself. */
+export function areRepairsOff(record: unknown): boolean {
+  return observeOnlyUntil(record) === Number.MAX_SAFE_INTEGER
+}
+
 /**
  * Returns the fields that a starting controller must set in the observe-only record, or undefined if there is nothing
  * to write. A controller writes its `repair` setting in two cases: no host has recorded a setting yet, or this host's

@@ -4,6 +4,7 @@ import type { FakeSubscription } from '../../../packages/agents/fakes/index.ts'
 import type { AgentsSettings } from '../../../packages/agents/controller/settings.ts'
 import type { AgentExplanation } from '../../../packages/agents/agent-lifecycle.ts'
 import { decodeRecordedState, type RecordedState } from '../../../packages/worker/reconciler/drift-entry-point.ts'
+import { skeinAgents } from '../../support/cli/cli.test-kit.ts'
 import { conditions, soon } from '../../support/controller.test-kit.ts'
 import { openShop, welcomed } from '../../support/provisioning.test-kit.ts'
 
@@ -64,6 +65,11 @@ async function hire({
       await space.tasks.add(task, { input: { request, id: name } })
       await expect.poll(async () => (await space.tasks.get(task))?.state, soon).toBe('done')
     },
+    async repairOff(): Promise<void> {
+      expect(await skeinAgents(['repair', 'off'], { environment: { SKEIN_NODE: fleet.url } })).toMatchObject({
+        code: 0,
+      })
+    },
     [Symbol.asyncDispose]: () => shop[Symbol.asyncDispose](),
   }
 }
@@ -121,6 +127,50 @@ test('a plan without tokens sets no limit, and one with 0 tokens leaves the agen
   await expect.poll(it.why, soon).toMatchObject({ phase: 'ready' })
 })
 
+test('an agent may spend without limit if it was hired after its plan lost its tokens, until the plan has some again', async () => {
+  await using it = await hire({ pro: tokens(100) })
+  await it.hasTokens(100)
+  it.shop.plan()
+  const budget = it.shop.space.budget(`tokens/a-${(await it.shop.buy('bea@shop.example')).slice(-10)}`)
+  await welcomed(it.shop, 'bea@shop.example')
+  await vi.waitFor(async () => budget.spend(600), soon)
+  it.shop.plan(tokens(1_000))
+  await expect.poll(() => budget.get().value?.available, soon).toBe(400)
+  it.shop.plan()
+  await vi.waitFor(async () => budget.spend(5_000), soon)
+  it.shop.plan({ models: { tokens: { amount: 50, every: 'day' } } })
+  await expect.poll(() => budget.get().value?.available, soon).toBeLessThanOrEqual(50)
+  await expect(async () => budget.spend(51)).rejects.toMatchObject({ code: 'budget_exceeded' })
+})
+
+test("a hired agent is restarted on its controller's first day, until `repair off`", async () => {
+  await using it = await hire({ repair: 'after 1d' })
+  const crash = async (): Promise<void> => {
+    await it.shop.agents.remove({ id: '', desiredId: it.name, fields: {} })
+    await it.observe('runtime-a')
+  }
+  await it.shop.controller?.kill()
+  await it.shop.start()
+  await it.observe('runtime-a')
+  await crash()
+  await expect.poll(it.command, soon).toEqual(['agent'])
+  await it.repairOff()
+  await crash()
+  expect(it.recorded('runtime-a')).toMatchObject(skipped)
+  expect(it.command()).toBeUndefined()
+})
+
+test('`repair off` ends the exemption of a change that has not taken effect', async () => {
+  await using it = await hire({ repair: 'never' })
+  await expect.poll(() => it.record.get().value, soon).not.toHaveProperty('now')
+  await it.shop.controller?.kill()
+  await it.apply({ runtime: { command: ['urgent'] } }, { now: true })
+  await it.repairOff()
+  await it.shop.start()
+  await expect.poll(() => it.recorded('runtime-a'), soon).toMatchObject(skipped)
+  expect(it.command()).toEqual(['agent'])
+})
+
 test('`now` exempts the hiring and one change from the observe-only mode, and nothing after them', async () => {
   await using it = await hire({ repair: 'never' })
   const isExempt = (): boolean => 'now' in (it.record.get().value as object)
@@ -147,6 +197,9 @@ test('`repair off` covers an agent that 0.11 has exempted, and `why` does not ca
   const { phase, summary } = await it.why()
   expect([phase, it.command()]).toEqual(['stopping', ['agent']])
   expect(summary).toMatch(/was last seen running\..* Action required: .*`skein-agents repair on`/)
+  expect((await it.shop.fleet.ask('GET', '/v1/health')).body['problems']).toContainEqual(
+    expect.objectContaining({ summary: `${it.name} should be stopped, but was last seen running` }),
+  )
   repairs.set({ until: 0 })
   await expect.poll(it.why, soon).toMatchObject({ phase: 'stopped' })
   expect(it.command()).toBeUndefined()
