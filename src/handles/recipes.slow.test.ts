@@ -233,7 +233,8 @@ describe.each(Object.entries(open))('%s', (_, begin) => {
     })
     const again = await Array.fromAsync(exportLines(other.api))
     expect(again).toEqual(lines.filter((line) => !/"type":"(budget|claim)"/.test(line)))
-    // A second import changes nothing. Entries that changed since are replaced only with `replace`.
+    // A second import changes nothing. Entries that changed since are replaced only with `replace`, and
+    // the text and the doc not even then.
     const there = other.it.node.space('a')
     there.counter('counter').incr(1)
     there.log('log').append('three')
@@ -242,7 +243,11 @@ describe.each(Object.entries(open))('%s', (_, begin) => {
     expect(there.text('text').get().value).toBe('hello')
     expect(there.counter('counter').get().value).toBe(8)
     expect(there.log('log').get().value).toEqual(['one', 'two', 'three'])
-    expect(await importLines(other.api, lines, { replace: true })).toMatchObject({ entries: 9, skipped: 0 })
+    expect(await importLines(other.api, lines, { replace: true })).toMatchObject({
+      entries: 7,
+      skipped: 0,
+      warnings: [{ entries: 2, first: { key: 'doc' } }],
+    })
     expect(await Array.fromAsync(exportLines(other.api))).toEqual(again)
     const odd = ['{"space":"s","key":"k","type":"constructor"}']
     expect(await importLines(other.api, odd)).toMatchObject({ lines: 1, entries: 0, leftOut: { constructor: 1 } })
