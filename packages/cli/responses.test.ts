@@ -249,7 +249,11 @@ test('an import reports existing entries, unless an option says what to do with 
     ['old', 'new'].map((key) => `{"space":"s","key":"${key}","type":"counter","value":1}\n`).join(''),
   )
   const posted: unknown[] = []
-  const client = fakeClient((_, { operations }) => posted.push(...(operations as readonly unknown[])), {
+  const respond: Parameters<typeof fakeClient>[0] = (name, { operations }) =>
+    name === 'list'
+      ? { entries: [{ key: 'old', type: 'counter' }] }
+      : posted.push(...(operations as readonly unknown[]))
+  const client = fakeClient(respond, {
     open: async (_, path) => {
       if (path.endsWith('/old')) return Readable.from([]) as IncomingMessage
       throw new CommandRejectedError('not_found', 'it is not there', '')
@@ -263,12 +267,11 @@ test('an import reports existing entries, unless an option says what to do with 
   expect(await runCommand(['import', '--skip', from], more)).toMatchObject({ text: '1 entry written', ok: true })
   expect(posted.splice(0)).toEqual([{ key: 'new', ...incr }])
   expect(await runCommand(['import', '--replace', from], more)).toMatchObject({ text: '2 entries written', ok: true })
-  expect(posted).toEqual(
-    ['old', 'new'].flatMap((key) => [
-      { key, op: 'delete' },
-      { key, ...incr },
-    ]),
-  )
+  expect(posted).toEqual([
+    { key: 'old', op: 'delete' },
+    { key: 'old', ...incr },
+    { key: 'new', ...incr },
+  ])
   await expect(runCommand(['import', '--skip', '--replace', from], more)).rejects.toThrow(UsageError)
 })
 
