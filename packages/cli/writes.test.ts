@@ -106,7 +106,11 @@ test.each([
   ['memory add bob text', ''],
   ['import --replace', '{"space":"s","key":"k","type":"register","value":1}'],
 ])('`%s` exits with 1 if its write is not yet on disk', async (line, input) => {
-  await using node = await scriptedNode(() => [202, { changed: true, durable: false, result: { memories: [] } }])
+  await using node = await scriptedNode((operation) =>
+    operation === 'list'
+      ? [200, { entries: [{ key: 'k', type: 'register' }] }]
+      : [202, { changed: true, durable: false, result: { memories: [] } }],
+  )
   const run = line.startsWith('repair') ? skeinAgents : skein
   const { code, err } = await run(line.split(' '), { environment: node.environment, input })
   expect([code, err]).toEqual([1, expect.stringContaining('not yet on disk')])
