@@ -198,8 +198,8 @@ export const taskFaults: readonly Fault[] = [
   {
     name: 'effects: a decision also covers attempts that a later verification cleared up',
     file: 'src/tasks/task-state.ts',
-    find: 'const open = [...running, ...inDoubtAttempts(task)]',
-    replace: "const open = [...running, ...attempts.filter(({ end }) => end?.kind === 'unknown')]",
+    find: 'const unresolved = [...running, ...inDoubtAttempts(task)]',
+    replace: "const unresolved = [...running, ...attempts.filter(({ end }) => end?.kind === 'unknown')]",
     tests,
   },
   {
