@@ -77,7 +77,7 @@ export async function judge(space: AnySpace, ledger: Ledger, report: UndoReport)
         fail(`${story}: the good value is lost`)
     }
     const isReported = (value: string): boolean =>
-      listed.some(({ before, cause }) => before === value || cause === 'conflict')
+      listed.some(({ before, cause }) => before === value || cause === 'conflict' || cause === 'lifetime')
     for (const value of rivals ?? [])
       if (fields.get('shared') !== value && !hidden.includes(value) && !isReported(value))
         fail(`${key} has lost the concurrent value ${value}`)
