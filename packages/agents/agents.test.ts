@@ -4,7 +4,7 @@ import type { Difference } from '../../src/tasks/drift/drift-types.ts'
 import { check } from '../../src/base/schema.ts'
 import { parseAgent, agentSchema, checkWithPlan, parseHolds, parsePlan, planSchema, withPlan } from './manifest.ts'
 import type { AgentRecord, AgentPlan } from './manifest.ts'
-import { agentConditionsOf, agentPhase } from './conditions.ts'
+import { agentConditionsOf, agentPhase, rolledBackText } from './conditions.ts'
 import type { AgentCondition, Conditions, AgentObservation, ChildObservation } from './conditions.ts'
 import { beginObserveOnly, observeOnlyUntil } from './observe-only.ts'
 import { chooseHost, childResourcesOf, type AgentContext } from './child-resources.ts'
@@ -322,6 +322,22 @@ test('a changed plan rolls out to one agent, a tenth and then all, and rolls bac
   const escalated = { agent: 'a-7', conditions: { Ready: { ...degraded, reason: 'asks' } } }
   expect(advance(13 * minuteMs, [...agents, escalated])).toBe(0)
 
+  // An agent that has spent more than a lowered allowance is no fault of the plan, unless something else fails too.
+  record = before
+  const ModelReady = { ...degraded, reason: 'no_tokens' }
+  const exhausted = (more?: object): { agent: string; conditions: Conditions & { Ready: AgentCondition } }[] => [
+    { agent: 'a-7', conditions: { Ready: { ...degraded, says: 'ModelReady: exhausted' }, ModelReady, ...more } },
+  ]
+  expect(advance(13 * minuteMs, exhausted())).toBe(100)
+  for (const more of [
+    { Running: degraded },
+    { Reachable: degraded },
+    { Ready: { ...degraded, says: rolledBackText } },
+  ]) {
+    record = before
+    expect(advance(13 * minuteMs, exhausted(more))).toBe(0)
+  }
+
   record = before
   expect(advance(13 * minuteMs)).toBe(100)
   expect(advanceRollout(record, agents, 99 * minuteMs)).toBeUndefined()
@@ -343,8 +359,28 @@ describe('diagnosis', () => {
   // Where a case has several faults, the later ones are symptoms of the first.
   test.each<[string, string, Partial<AgentObservation & AgentEvidence>]>([
     ['a deletion', 'deleting', { agent: { ...bea, deleting: { at: 0, by: 'ann' } }, holds: { stop } }],
+    [
+      'a deletion while repairs are off',
+      'observe_only',
+      { agent: { ...bea, deleting: { at: 0, by: 'ann' } }, observeOnlyUntilMs: 2 * dayMs, tokensLeft: 0 },
+    ],
     ['a stop hold', 'stopped', { holds: { stop }, observations: {} }],
     ['a manifest with state stopped', 'stopped_by_manifest', { agent: { ...bea, state: 'stopped' } }],
+    ['a stop that has had no effect yet', 'stopping', { holds: { stop }, hasInstance: true }],
+    ['a stop of a paused agent', 'paused', { holds: { stop, pause: stop }, hasInstance: true }],
+    [
+      'a stop while repairs are off',
+      'observe_only',
+      { holds: { stop }, hasInstance: true, observeOnlyUntilMs: 2 * dayMs },
+    ],
+    ['a stop without a controller', 'no_controller', { holds: { stop }, hasInstance: true, hasController: false }],
+    ['a stop on an unreachable host', 'stop_fails', { holds: { stop }, hasInstance: true, unreachableHost: 'node-1' }],
+    [
+      'a cancellation that has had no effect yet',
+      'stopping',
+      { hasInstance: true, observations: { ...healthy, access: recorded({ status: 'canceled' }) } },
+    ],
+    ['an exhausted token budget while repairs are off', 'no_tokens', { tokensLeft: 0, observeOnlyUntilMs: 2 * dayMs }],
     ['a missing plan', 'no_plan', { plan: undefined }],
     [
       'a subscription that was never paid',

@@ -241,7 +241,8 @@ export type AgentRecord = AgentManifest & {
   readonly from?: string
   /**
    * Set if the manifest was applied with `--now` or after a preview of its changes. The agent is then exempt from the
-   * observe-only period.
+   * observe-only mode. The controller removes the field once repairs are enabled. If an operator has disabled them, it
+   * does so as soon as the change is in effect.
    */
   readonly now?: true
   readonly deleting?: ValueOf<typeof deleting>

@@ -6,12 +6,14 @@ import {
   type Requester,
   type ServedNode,
 } from '../../test/support/service/http/server.test-kit.ts'
+import { bearerOf, writeTokenFile } from '../../test/support/service/token-file.test-kit.ts'
 import { vectorField } from './embedding-codec.ts'
 import { entryOf, keyOfText } from './storage-layout.ts'
 import type { MemoryRow } from './read-write-memories.ts'
 import { pathOf } from '../../src/crdt/cell-model-and-merge.ts'
 import { record } from '../../src/crdt/types/record.ts'
 import { defineSpace } from '../../src/index.ts'
+import { mergeRecord } from '../../src/node/api/transaction.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
@@ -196,6 +198,15 @@ test('a token searches, lists and writes only under its prefix', async () => {
   expect(await rows(all)).toHaveLength(2)
 })
 
+test('a write without memories creates no space, and needs the permission to write', async () => {
+  await using file = await writeTokenFile({ reader: ['read'], writer: ['write'] })
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens: file.tokens })
+  const statusFor = async (agent: string): Promise<number> =>
+    (await it.request('POST', '/v1/memory/new', { body: { memories: [] }, headers: bearerOf(agent) })).status
+  expect([await statusFor('reader'), await statusFor('writer')]).toEqual([403, 200])
+  expect(it.node.replica.find('new')).toBeUndefined()
+})
+
 test('2,500 facts about one subject are paginated, and a page may start at any id', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const { request } = it
@@ -242,6 +253,16 @@ test('the node that computes the vector of a memory is not shown as its writer',
   const [found] = (await search())['memories'] as readonly Change[]
   expect(found).toMatchObject({ about: 'ada', by: 'bob', value: { text: 'lives in Oslo' } })
   expect(found?.['at']).toBe(found?.['createdAt'])
+})
+
+test('[M40] an agent can raise a conflict about memories that have embeddings', async () => {
+  const embeddings = { model: 'one', embed: (all: readonly string[]) => Promise.resolve(all.map(() => [1, 2])) }
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true, embeddings }))
+  const keys = [await add(it.request, 'bob', 'lives in Lima'), await add(it.request, 'bob', 'lives in Oslo')]
+  const hasVector = (key: string): boolean => vectorField in Object(it.node.space('memory').record(key).get().value)
+  await expect.poll(() => keys.every(hasVector)).toBe(true)
+  const id = await it.node.conflicts.raise({ space: 'memory', keys, reason: 'two homes' })
+  expect(it.node.conflicts.get(id)).toMatchObject({ state: 'open', keys: keys.toSorted() })
 })
 
 test('the embedding follows a merged value, and is no update that a removal would conflict with', async () => {
@@ -325,4 +346,18 @@ test('a flood of facts from restricted tokens hides no true facts, and is marked
   }
   const listed = (await ada('GET', '/v1/memory/memory?about=eve')).body['memories'] as readonly MemoryRow[]
   expect(listed.every(({ isUnconfirmed }) => isUnconfirmed)).toBe(true)
+})
+
+test('a memory that has expired since it was read is written whole, even before the node has removed it', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  const space = node.space('memory')
+  const before = { value: { city: 'Oslo', language: 'en' } }
+  const after = { value: { city: 'Lima', language: 'en' } }
+  space.record('profile').set(before)
+  space.record('profile').replace(before, { ttlMs: 2 })
+  const version = space.version('profile')
+  // The node gets no turn in which to remove the values.
+  for (const startMs = Date.now(); Date.now() < startMs + 5;);
+  space.atomically((tx) => mergeRecord(tx, 'profile', { version, before, after }))
+  expect(space.record('profile').get().value).toEqual(after)
 })

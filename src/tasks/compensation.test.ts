@@ -131,6 +131,21 @@ test('[EF13] a compensation that succeeds after another has replaced it escalate
   expect(await reason()).toBe('compensated')
 })
 
+test('[EF13] an effect that one side undoes and keeps after all, while the other undoes it, is escalated', async () => {
+  const { here, there, partition, heal } = await openShops()
+  await here.tasks.add(machine, rental)
+  await here.rent('m1')
+  await partition()
+  await here.tasks.decide(machine, 'undo')
+  await here.tasks.decide((await here.compensations())[0] ?? '', 'drop')
+  await there.tasks.decide(machine, 'undo')
+  await there.work((await there.compensations())[0] ?? '')
+  await heal()
+  expect(await here.reason()).toBe('compensated')
+  await here.tasks.decide(machine, 'drop')
+  expect(await here.state()).toBe('cancelled')
+})
+
 test('[EF10] a workflow whose compensation is cancelled is not done again, because steps may be gone', async () => {
   const { tasks, order, rent, work, state, compensations } = await openShop()
   await order('order/1', machine, rental, { result: 1 })
@@ -173,6 +188,71 @@ test('[EF6] a resource that both sides of a partition reported, and one replaced
   await here.rent('m2')
   await heal()
   expect(await there.tasks.get(machine)).toMatchObject({ state: 'done', receipt: 'm2' })
+})
+
+test('[EF6] a resource that an operator finds after its name was removed is a later copy', async () => {
+  const { here, there, partition, heal } = await openShops()
+  const named = { ...rental, effect: { idempotencyWindowMs: Number.MAX_SAFE_INTEGER } }
+  await partition()
+  await here.order('order/1', machine, named)
+  await here.rent('acme')
+  await here.work((await here.cancel('order/1')) ?? '')
+  await there.tasks.add(machine, named)
+  await there.rent('acme')
+  await heal()
+  await here.tasks.decide(machine, 'keep')
+  await expect.poll(() => here.reason(), { timeout: 20_000 }).toBe('unknown')
+  await here.tasks.decide(machine, 'done acme')
+  expect(await here.tasks.get(machine)).toMatchObject({ state: 'done', receipt: 'acme' })
+})
+
+test('[EF6] a named resource that an operator finds while another node removes it is in doubt again', async () => {
+  const { here, there, partition, heal } = await openShops()
+  await here.order('order/1', machine, { ...rental, effect: { idempotencyWindowMs: Number.MAX_SAFE_INTEGER } })
+  await partition()
+  await there.work(machine, { error: 'not now', isRejected: true })
+  await there.take(machine)
+  for (const choice of ['drop', 'done acme']) await there.tasks.decide(machine, choice)
+  await here.rent('acme')
+  await here.work((await here.cancel('order/1')) ?? '')
+  await heal()
+  expect(await here.reason()).toBe('unknown')
+  await here.tasks.decide(machine, 'done acme')
+  expect(await here.state()).toBe('done')
+})
+
+test('[EF6] a rejection on one side does not change the key of a call that is in doubt on the other', async () => {
+  const { here, there, partition, heal } = await openShops()
+  await here.tasks.add(machine, rental)
+  await partition()
+  await here.work(machine, { error: 'not now', isRejected: true })
+  const { idempotencyKey } = await there.work(machine, { error: 'connection reset' })
+  await heal()
+  expect(await here.take(machine)).toMatchObject({ idempotencyKey })
+})
+
+test('[EF6] calls that are in doubt under two keys are escalated, and one receipt does not answer for both', async () => {
+  const { here, there, partition, heal } = await openShops()
+  await here.tasks.add(machine, rental)
+  await partition()
+  await here.work(machine, { error: 'not now', isRejected: true })
+  for (const { work } of [here, there]) await work(machine, { error: 'connection reset' })
+  await heal()
+  await expect.poll(() => here.tasks.next(['machine']).then(() => here.reason()), { timeout: 20_000 }).toBe('unknown')
+  await here.tasks.decide(machine, 'done m1')
+  expect(await here.reason()).toBe('duplicate_effect')
+})
+
+test('[EF6] one receipt does not answer for the calls of both sides, if the provider has no keys', async () => {
+  const { here, there, partition, heal } = await openShops()
+  await here.tasks.add(machine, { ...rental, effect: {} })
+  await partition()
+  for (const { work } of [here, there]) await work(machine, { error: 'connection reset' })
+  await heal()
+  await here.tasks.decide(machine, 'done m1')
+  expect(await here.reason()).toBe('duplicate_effect')
+  await here.tasks.decide(machine, 'keep')
+  expect(await here.tasks.get(machine)).toMatchObject({ state: 'done', receipt: 'm1' })
 })
 
 test('[EF6] a result that arrives after a purge may repeat a hidden receipt, so no undo of it is offered', async () => {
@@ -311,6 +391,16 @@ test('[WF4] a task that a direct caller and a workflow add on two sides of a par
   await heal()
   await here.cancel('order/1')
   expect(await here.state()).toBe('done')
+})
+
+test('[WF4] an undo releases the direct caller that added the task, also if a workflow added it concurrently', async () => {
+  const { here, there, partition, heal } = await openShops()
+  await partition()
+  await Promise.all([here.order('order/1'), there.tasks.add(machine, rental)])
+  await there.rent('m1')
+  await there.tasks.decide(machine, 'undo')
+  await heal()
+  expect((await here.tasks.get(machine))?.summary).toContain('while order/1 relied on it')
 })
 
 test('[WF8] a workflow that one side finishes is escalated, even if the other has retried it since its cancellation', async () => {
@@ -452,6 +542,14 @@ test('[WF11] a step that was dropped with its workflow runs for its next caller'
 test('[WF11] a request for a step that an operator has cancelled is refused', async () => {
   const { tasks, order } = await openShop()
   await order('order/1')
+  await tasks.decide(machine, 'drop')
+  await expect(tasks.add(machine, rental)).rejects.toMatchObject({ code: 'task_cancelled' })
+})
+
+test('[WF11] a request for a step that was cancelled while its outcome is unknown is refused', async () => {
+  const { tasks, order, take } = await openShop()
+  await order('order/1')
+  await take(machine)
   await tasks.decide(machine, 'drop')
   await expect(tasks.add(machine, rental)).rejects.toMatchObject({ code: 'task_cancelled' })
 })
