@@ -124,6 +124,19 @@ describe('equal contexts and unequal roots', () => {
     },
   )
 
+  test.each([1, 2, 3, 4])('[AE11] nodes that keep comparing at the same time both repair soon (seed %d)', (seed) => {
+    const [fleet, a, b] = pair({}, seed)
+    corrupt(a, 'k1', () => [])
+    corrupt(b, 'k2', () => [])
+    // As during `verify`. Both ask for a repair at once, and one gives way.
+    for (let round = 0; round < 8; round++) {
+      fleet.sendDigest(a, b)
+      fleet.sendDigest(b, a)
+      fleet.pass(250)
+    }
+    expectEqualReplicas(a, b)
+  })
+
   test('[AE11] many cells are reconciled in several steps', () => {
     const [fleet, a, b] = pair()
     const keys = Array.from({ length: 2200 }, (_, i) => `${i}${'k'.repeat(480)}`)
