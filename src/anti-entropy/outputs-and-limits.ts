@@ -279,7 +279,7 @@ export const defaultSyncLimits = {
   snapshotIntervalMs: 1000,
   /**
    * Minimum interval between repairs of a space. A repair starts when a peer has the same deltas but different cells,
-   * and scans the whole space.
+   * and scans the whole space. One that is called off is repeated once within that time.
    */
   repairIntervalMs: 10_000,
   /** The pause between attempts to repair damaged rows begins at `roundMs`, and doubles up to this. */
