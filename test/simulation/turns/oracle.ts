@@ -1,5 +1,6 @@
 /** The promises of conditional writes (OW1 to OW5 in docs/internals/spec.md), judged from what the callers observe. */
 import { isDeepStrictEqual } from 'node:util'
+import { silenceMs } from '../../../src/coordination/timing.ts'
 import { covers, type Dot } from '../../../src/crdt/version-vector.ts'
 import type { AppliedDelta } from '../../../src/replica/replica.ts'
 import type { Space } from '../../../src/replica/space.ts'
@@ -16,9 +17,12 @@ export const probePrefix = 'probe/'
 /** The entries of generated programs. They have all types, expire, and also get plain writes. */
 export const programPrefix = 'program/'
 
-/** The longest wait under any faults, and under a single one. */
-const maxWaitMs = 2_100
-const maxWaitForOneFaultMs = 1_000
+/** What the messages before and after a wait, and the ticks of its timers, add to it. */
+const transitMs = 100
+/** The longest wait under any faults. */
+const maxWaitMs = 2_000 + transitMs
+/** One fault can cause two waits in a row: for a peer that has fallen silent, and then for a write that it had made. */
+const maxWaitForOneFaultMs = 2 * silenceMs + transitMs
 /** The wait for missed writes outlasts the last step of their transfer by this long. */
 const transferGapMs = 1_500
 /** An uncontended write that takes longer has paid for a fault. A node may pay when it begins, and when it ends. */
