@@ -5,10 +5,11 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Client } from '@modelcontextprotocol/client'
 import { StdioClientTransport } from '@modelcontextprotocol/client/stdio'
-import type { createWorker } from '../../../packages/worker/index.ts'
+import type { RejectedError, createWorker } from '../../../packages/worker/index.ts'
 import type { SkeinClient, connect } from '../../../packages/client/index.ts'
 import type { TestMember } from '../../cluster/member.ts'
 import { allPages, hangTimeoutMs, type Requester } from './api.ts'
+import { Orders } from './orders.ts'
 import type { Version } from './versions.ts'
 
 const space = 'shop'
@@ -21,6 +22,15 @@ const leaseMs = 15_000
 const finishTimeoutMs = 60_000
 /** The applications share this many entries of each type. */
 const sharedEntries = 3
+/** A workflow takes many writes, so an application places an order only in every fifth round. */
+const roundsPerOrder = 5
+
+/** What an application imports from the libraries of its version. */
+interface Library {
+  readonly connect: typeof connect
+  readonly createWorker: typeof createWorker
+  readonly RejectedError: typeof RejectedError
+}
 
 interface Resource {
   readonly id: string
@@ -31,6 +41,7 @@ class Provider {
   /** Receipts, by task id. */
   readonly receipts: Map<string, string> = new Map()
   readonly duplicates: string[] = []
+  readonly orders: Orders = new Orders(space)
   readonly #keys = new Set<string>()
 
   async act(task: string, key?: string): Promise<Resource> {
@@ -65,28 +76,21 @@ class Application {
 
   static async open(name: string, member: TestMember, version: Version, provider: Provider): Promise<Application> {
     const modules = (await Promise.all(version.libraries.map((path) => import(path)))) as readonly object[]
-    const library = Object.assign({}, ...modules) as Readonly<Record<string, unknown>>
+    const library = Object.assign({}, ...modules) as Library
     // On a busy machine, a restart takes longer than a client waits by default.
-    const client = await (library['connect'] as typeof connect)({
+    const client = await library.connect({
       node: `unix:${member.socket}`,
       agent: name,
       timeoutMs: hangTimeoutMs,
     })
-    const openWorker = library['createWorker'] as typeof createWorker
-    return new Application(name, version, client, openWorker, provider)
+    return new Application(name, version, client, library, provider)
   }
 
-  private constructor(
-    name: string,
-    version: Version,
-    client: SkeinClient,
-    openWorker: typeof createWorker,
-    provider: Provider,
-  ) {
+  private constructor(name: string, version: Version, client: SkeinClient, library: Library, provider: Provider) {
     this.name = name
     this.version = version
     this.#client = client
-    const worker = openWorker(client.space(space))
+    const worker = library.createWorker(client.space(space))
     const receipt = ({ id }: Resource): string => id
     const key = (order: string): string => order
     const refund = worker.task<string, Resource>('refund', {
@@ -106,18 +110,26 @@ class Application {
         visibilityDelayMs: 100,
       },
     })
+    const { schedule, place } = provider.orders.define(worker, library.RejectedError, leaseMs)
     const { signal } = this.#closed
     const failed = (error: unknown): void => {
       if (!signal.aborted) this.errors.push(String(error))
     }
     void worker.work({ concurrency: 4, signal }).catch(failed)
-    this.#writing = this.#write([(order) => refund.add(order), (order) => mail.add(order)]).catch(failed)
+    const addTasks = (order: string, number: number): readonly Promise<unknown>[] => [
+      refund.add(order),
+      mail.add(order),
+      ...(number % roundsPerOrder === 1 ? [place(order, Math.floor(number / roundsPerOrder))] : []),
+    ]
+    this.#writing = schedule()
+      .then(() => this.#write(addTasks))
+      .catch(failed)
   }
 
-  async #write(adds: readonly ((order: string) => Promise<string>)[]): Promise<void> {
+  async #write(addTasks: (order: string, number: number) => readonly Promise<unknown>[]): Promise<void> {
     for (let number = 1; !this.#lastWrite.signal.aborted; number++) {
       const value = `${this.name}-${number}`
-      await Promise.all([...this.#writeEntries(value, number % sharedEntries), ...adds.map((add) => add(value))])
+      await Promise.all([...this.#writeEntries(value, number % sharedEntries), ...addTasks(value, number)])
       await Promise.all([sleep(pauseMs), this.#awaitPeers()])
     }
   }
@@ -267,6 +279,7 @@ export class Applications {
     ])
     const timeout = sleep(finishTimeoutMs).then(() => Promise.reject(new Error('some writes were never confirmed')))
     await Promise.race([confirmed, timeout])
+    await this.#provider.orders.cancel(request)
     for (const untilMs = performance.now() + finishTimeoutMs; performance.now() < untilMs; await sleep(500)) {
       const { spaces } = await request('GET', `/v1/tasks?space=${space}`)
       const all = (spaces as readonly { readonly all: Readonly<Record<string, number>> }[])[0]?.all
@@ -281,8 +294,9 @@ export class Applications {
 
   /** Returns descriptions of lost writes, duplicate effects and wrong charges. */
   async findings(requesters: readonly Requester[]): Promise<readonly string[]> {
-    const { receipts, duplicates } = this.#provider
+    const { receipts, duplicates, orders } = this.#provider
     const findings = [
+      ...orders.findings(),
       ...duplicates.map((task) => `the provider has done ${task} twice`),
       ...this.#all.flatMap(({ name, errors }) => errors.map((error) => `${name} failed: ${error}`)),
       ...this.#all.flatMap(({ name, confirmed }) => (confirmed === 0 ? [`no write of ${name} was confirmed`] : [])),
@@ -335,7 +349,7 @@ export class Applications {
   get summary(): string {
     const writes = this.#all.reduce((sum, { confirmed }) => sum + confirmed, 0)
     const calls = this.#agents.flatMap(({ added }) => added).length
-    return `${writes} writes of applications, ${this.#provider.receipts.size} effects, ${calls} calls over MCP, ${this.#disputes.length} conflicts`
+    return `${writes} writes of applications, ${this.#provider.receipts.size} effects, ${this.#provider.orders.summary}, ${calls} calls over MCP, ${this.#disputes.length} conflicts`
   }
 }
 

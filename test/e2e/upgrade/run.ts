@@ -20,6 +20,8 @@ import { Client, budgets, readAll, type SharedKeys } from '../../cluster/workloa
 import { hangTimeoutMs, requesterOf, snapshotsReceived, type Requester } from './api.ts'
 import { Applications } from './applications.ts'
 import { checkHandovers } from './handovers.ts'
+import { Policies } from './policies.ts'
+import { Refills } from './refills.ts'
 import { fill, readState } from './sample-data.ts'
 import { RuledSpace } from './ruled-space.ts'
 import { UnfinishedWork } from './unfinished-work.ts'
@@ -81,6 +83,7 @@ function settings(): Settings {
 class Upgrade {
   readonly problems: string[] = []
   readonly writers: Writers
+  readonly policies: Policies
   readonly #cluster: TestCluster
   readonly #applications: Applications
   /** The version of each node. */
@@ -90,6 +93,7 @@ class Upgrade {
   constructor(cluster: TestCluster, applications: Applications, initial: Version, isOver: () => boolean) {
     this.#cluster = cluster
     this.#applications = applications
+    this.policies = new Policies(cluster)
     this.#versions = cluster.members.map(() => initial)
     this.writers = new Writers(cluster.members, (index) => (this.#versions[index] as Version).number, isOver)
   }
@@ -154,9 +158,10 @@ class Upgrade {
     const check = async (from: number, to: number): Promise<void> => {
       await this.#checkCommands(from)
       await checkHandovers(this.requester(from), this.requester(to), `${space}-${from}`)
+      await this.policies.checkDeclaredBy(this.requester(from), `${space}-${from}-hotel`)
     }
     await Promise.all([check(first, second), check(second, first)])
-    this.log(`nodes ${first} and ${second} continue each other's tasks`)
+    this.log(`nodes ${first} and ${second} continue each other's tasks, and apply each other's policies`)
   }
 
   async #checkCommands(index: number): Promise<void> {
@@ -239,6 +244,7 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
   const racers = cluster.members.map((member) => new Racer(member, history, raceIntervalMs))
   const unfinished = new UnfinishedWork(cluster)
   const ruled = new RuledSpace(cluster)
+  const refills = new Refills(cluster)
   let isOver = false
   const run = new Upgrade(cluster, applications, before, () => isOver)
   try {
@@ -247,10 +253,17 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     await cluster.awaitFullMesh()
     await unfinished.begin()
     await ruled.begin()
+    await run.policies.begin()
+    await refills.begin()
     await fill(run.requester(0))
     for (const key of budgets) await reader.do({ f: 'grant', key, amount: 100 }, { node: 0 })
     await applications.open(before, run.requester(0))
-    const working = [run.probe(() => isOver), run.writers.dispute(), ruled.work(() => isOver)]
+    const working = [
+      run.probe(() => isOver),
+      run.writers.dispute(),
+      ruled.work(() => isOver),
+      refills.work(() => isOver),
+    ]
     working.push(...[...clients, ...racers].map((caller) => caller.run(() => isOver)))
     run.log(`${nodes} nodes run ${before.number}, and applications are working`)
     await sleep(stepPauseMs)
@@ -279,10 +292,15 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     await ruled.finish()
     run.problems.push(...ruled.problems)
     run.log(`the rules have rejected ${ruled.counts.rejected} violations, and flagged ${ruled.counts.flagged}`)
+    await refills.finish()
+    run.problems.push(...refills.problems)
+    run.log(`of the refill of each minute, ${refills.spentByMinute.join(', ')} were spent`)
     await applications.finish(run.requester(0))
     run.log('all writes are confirmed, and all tasks have finished')
     await run.checkResult()
     await readAll(reader, nodes, shared.registers)
+    await run.policies.finish()
+    run.log(`the policy of ${before.number} has decided a new conflict`)
   } catch (error) {
     run.problems.push(`the run ended early: ${stackOf(error)}`)
   } finally {
