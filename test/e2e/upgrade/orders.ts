@@ -86,7 +86,8 @@ export class Orders {
   }
 
   findings(): readonly string[] {
-    const findings: string[] = []
+    const unplaced = fates.filter((fate) => !this.#placed.some((order) => order.fate === fate))
+    const findings = unplaced.map((fate) => `no order was ${fate}`)
     for (const { id, fate } of this.#placed) {
       const machines = this.#created.get(id)?.size ?? 0
       if (machines !== 1) findings.push(`the provider has created ${machines} machines for the order ${id}`)

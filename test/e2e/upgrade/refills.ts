@@ -55,6 +55,7 @@ export class Refills {
       if (spent > amountPerMinute || (isWhole && spent === 0))
         this.problems.push(`in minute ${at}, ${spent} were spent of a refill of ${amountPerMinute}`)
     }
+    if (this.spentByMinute.filter((spent) => spent > 0).length < 2) this.problems.push('no second refill was spent')
     await this.#expectAvailable(970)
     await this.#apply('yearly', { op: 'refill', amount: 100 })
     await this.#expectAvailable(70)

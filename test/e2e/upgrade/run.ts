@@ -161,7 +161,7 @@ class Upgrade {
       await this.policies.checkDeclaredBy(this.requester(from), `${space}-${from}-hotel`)
     }
     await Promise.all([check(first, second), check(second, first)])
-    this.log(`nodes ${first} and ${second} continue each other's tasks, and apply each other's policies`)
+    this.log(`nodes ${first} and ${second} continue each other's tasks, and the policies of both are applied`)
   }
 
   async #checkCommands(index: number): Promise<void> {

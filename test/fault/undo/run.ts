@@ -61,4 +61,7 @@ print(
   `damaged entries: ${totals.right} right, ${totals.rightAndListed} right but listed, ${totals.listed} wrong and listed`,
 )
 print(`good records that lost their place to a rogue: ${totals.losers}`)
-process.exit(totals.failed === 0 ? 0 : 1)
+// Listing everything would keep the promise too.
+const listsTooMuch = totals.right <= totals.rightAndListed + totals.listed
+if (listsTooMuch) print('FAILED: the undos have listed at least as many entries as they have repaired unaided')
+process.exit(totals.failed === 0 && !listsTooMuch ? 0 : 1)
