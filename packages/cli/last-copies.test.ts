@@ -53,6 +53,9 @@ test('[S14] lost copies are reported, and the last holder is forgotten only with
   }
   await fleet.kill(2)
   await fleet.kill(0)
+  // Until it has noticed both deaths, the last host would tell the restarted one that those members are alive.
+  const statesAtLast = (): string[] => fleet.nodes[3]!.peers.list().map(({ state }) => state)
+  await expect.poll(() => statesAtLast().filter((state) => ['alive', 'suspect'].includes(state)), slowPoll).toEqual([])
   await using operator = await operate(await fleet.restart(0))
   await expect.poll(() => operator.textOf('status'), slowPoll).toMatch(/^2 spaces have no live holder\./)
   const report = await operator.textOf('health')

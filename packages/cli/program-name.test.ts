@@ -56,7 +56,9 @@ test('hints use the symlink in the PATH', async () => {
   await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-link-'))
   const link = join(folder.path, 'skein')
   await symlink(join(checkout, 'bin', 'skein.js'), link)
-  const { stdout } = await promisify(execFile)(process.execPath, [link, 'help'])
+  // Under `npx vitest`, the command would take itself for one that npx has started.
+  const env = { ...process.env, npm_command: undefined }
+  const { stdout } = await promisify(execFile)(process.execPath, [link, 'help'], { env })
   expect(stdout).toContain('`skein help all`')
 })
 

@@ -12,6 +12,8 @@ import { Attempt } from '../attempt.ts'
 import { createWorker, type Fields, type ReconcilerOptions, type ResourceAdapter, type TaskView } from '../index.ts'
 
 const soon = { timeout: 30_000 }
+/** Creating or repairing 64 roles takes about ten seconds of processor time. */
+const afterManyRepairs = { timeout: 150_000, interval: 250 }
 const never = 3_600_000
 
 /** A provider whose ids are names, as those of database roles are. */
@@ -103,24 +105,22 @@ test.concurrent('[DR1] a field that any writer removes from the desired state is
   await expect.poll(() => [...state.values()], soon).toEqual(ids.map(() => expected))
 })
 
-test.concurrent(
-  '[DR18] with the default settings, wanted changes are applied at once, however often',
-  { tags: 'nightly' },
-  async ({ expect }) => {
-    await using node = await openNode({ memory: true, agent: 'ann' })
-    const { state, adapter } = provider()
-    await using it = reconcile(node.space('s'), { adapters: { db: adapter } })
-    for (let round = 0; round < 3; round++) {
-      for (const login of [true, false]) {
-        await it.roles.setDesired('ada', { login })
-        await expect.poll(() => state.get('ada'), soon).toEqual({ login })
-      }
-      await it.roles.deleteDesired('ada')
-      await expect.poll(() => state.has('ada'), soon).toBe(false)
+test.concurrent('[DR18] with the default settings, wanted changes are applied at once, however often', async ({
+  expect,
+}) => {
+  await using node = await openNode({ memory: true, agent: 'ann' })
+  const { state, adapter } = provider()
+  await using it = reconcile(node.space('s'), { adapters: { db: adapter } })
+  for (let round = 0; round < 3; round++) {
+    for (const login of [true, false]) {
+      await it.roles.setDesired('ada', { login })
+      await expect.poll(() => state.get('ada'), soon).toEqual({ login })
     }
-    expect(it.space.record('.skein/seen/role').get().value).not.toHaveProperty('detected')
-  },
-)
+    await it.roles.deleteDesired('ada')
+    await expect.poll(() => state.has('ada'), soon).toBe(false)
+  }
+  expect(it.space.record('.skein/seen/role').get().value).not.toHaveProperty('detected')
+})
 
 test.concurrent('[DR18] drift beside a wanted change, and a change at an authority, keep their grace', async ({
   expect,
@@ -151,7 +151,6 @@ test.concurrent.for([
   { total: 100, unlisted: 3, options: { maxRepairsPerSweep: 2 } },
 ])(
   '[DR6] an authority that lacks $unlisted of $total removes nothing, with $options',
-  { tags: 'nightly' },
   async ({ total, unlisted, options }, { expect }) => {
     await using node = await openNode({ memory: true, agent: 'ann' })
     const [routes, billing] = [provider(numbered(total)), provider(numbered(total))]
@@ -285,54 +284,50 @@ const roleStates: Readonly<Record<string, Fields | undefined>> = {
 test.concurrent.for([
   { setting: 'by default', fails: false },
   { setting: 'if the repair then fails', fails: true },
-])(
-  '[DR18] any change during any repair is applied at once, $setting',
-  { tags: 'nightly' },
-  async ({ fails }, { expect }) => {
-    await using node = await openNode({ memory: true, agent: 'ann' })
-    const names = Object.keys(roleStates)
-    const ids = names.flatMap((from) =>
-      names.flatMap((to) => names.flatMap((last) => (from === to || to === last ? [] : `${from}-${to}-${last}`))),
-    )
-    const stateAt = (id: string, step: number): Fields | undefined => roleStates[id.split('-')[step] ?? '']
-    const { state, adapter } = provider()
-    const [begun, released] = [new Set<string>(), Promise.withResolvers<void>()]
-    async function slowly<Result>(id: string, call: () => Promise<Result> | undefined): Promise<Result> {
-      const isFirst = !begun.has(id)
-      begun.add(id)
-      if (isFirst) await released.promise
-      const result = await call()
-      if (isFirst && fails) throw new Error('the response was lost')
-      return result as Result
-    }
-    const db: ResourceAdapter = {
-      ...adapter,
-      ...(fails && { visibilityDelayMs: 0 }),
-      create: (id, ...rest) => slowly(id, () => adapter.create?.(id, ...rest)),
-      update: (found, ...rest) =>
-        slowly(found.id, () => (state.has(found.id) ? adapter.update?.(found, ...rest) : undefined)),
-      remove: (found, ...rest) => slowly(found.id, () => adapter.remove?.(found, ...rest)),
-    }
-    const actual = (): unknown => Object.fromEntries(ids.map((id) => [id, state.get(id)]))
-    for (const id of ids) {
-      const fields = stateAt(id, 0)
-      if (fields === undefined) continue
-      state.set(id, fields)
-      node.space('s').record(`want/role/${id}`).set(fields)
-    }
-    await using it = reconcile(node.space('s'), { adapters: { db }, maxRepairsPerSweep: 100 }, ids.length + 4)
-    const desire = (step: number): Promise<unknown> =>
-      Promise.all(ids.map((id) => setOrDelete(it.roles, id, stateAt(id, step))))
-    await it.look()
-    await desire(1)
-    await expect.poll(() => begun.size, soon).toBe(ids.length)
-    await desire(2)
-    await it.look()
-    released.resolve()
-    await expect.poll(actual, soon).toEqual(Object.fromEntries(ids.map((id) => [id, stateAt(id, 2)])))
-    expect(await it.escalated()).toEqual([])
-  },
-)
+])('[DR18] any change during any repair is applied at once, $setting', async ({ fails }, { expect }) => {
+  await using node = await openNode({ memory: true, agent: 'ann' })
+  const names = Object.keys(roleStates)
+  const ids = names.flatMap((from) =>
+    names.flatMap((to) => names.flatMap((last) => (from === to || to === last ? [] : `${from}-${to}-${last}`))),
+  )
+  const stateAt = (id: string, step: number): Fields | undefined => roleStates[id.split('-')[step] ?? '']
+  const { state, adapter } = provider()
+  const [begun, released] = [new Set<string>(), Promise.withResolvers<void>()]
+  async function slowly<Result>(id: string, call: () => Promise<Result> | undefined): Promise<Result> {
+    const isFirst = !begun.has(id)
+    begun.add(id)
+    if (isFirst) await released.promise
+    const result = await call()
+    if (isFirst && fails) throw new Error('the response was lost')
+    return result as Result
+  }
+  const db: ResourceAdapter = {
+    ...adapter,
+    ...(fails && { visibilityDelayMs: 0 }),
+    create: (id, ...rest) => slowly(id, () => adapter.create?.(id, ...rest)),
+    update: (found, ...rest) =>
+      slowly(found.id, () => (state.has(found.id) ? adapter.update?.(found, ...rest) : undefined)),
+    remove: (found, ...rest) => slowly(found.id, () => adapter.remove?.(found, ...rest)),
+  }
+  const actual = (): unknown => Object.fromEntries(ids.map((id) => [id, state.get(id)]))
+  for (const id of ids) {
+    const fields = stateAt(id, 0)
+    if (fields === undefined) continue
+    state.set(id, fields)
+    node.space('s').record(`want/role/${id}`).set(fields)
+  }
+  await using it = reconcile(node.space('s'), { adapters: { db }, maxRepairsPerSweep: 100 }, ids.length + 4)
+  const desire = (step: number): Promise<unknown> =>
+    Promise.all(ids.map((id) => setOrDelete(it.roles, id, stateAt(id, step))))
+  await it.look()
+  await desire(1)
+  await expect.poll(() => begun.size, soon).toBe(ids.length)
+  await desire(2)
+  await it.look()
+  released.resolve()
+  await expect.poll(actual, soon).toEqual(Object.fromEntries(ids.map((id) => [id, stateAt(id, 2)])))
+  expect(await it.escalated()).toEqual([])
+})
 
 /** A reconciler whose repair is about to let `ada` log in, although that has just been revoked. */
 async function supersededGrant() {
@@ -433,7 +428,7 @@ async function halves(ids: readonly string[] = ['ada', 'bob'], fields: Fields = 
   if (larger === undefined || smaller === undefined) throw new Error('a node is missing')
   await Promise.all(ids.map((id) => larger.roles.setDesired(id, fields)))
   const differences = async () => db.state.size === ids.length && (await larger.roles.plan()).differences
-  await expect.poll(differences, soon).toEqual([])
+  await expect.poll(differences, afterManyRepairs).toEqual([])
   await fleet.converged()
   await fleet.partition([0], { mode: 'reset' })
   db.log.length = 0
@@ -458,7 +453,7 @@ test('[DR19] the smaller side does not undo a change, before or after it rejoins
   expect(it.db.log.toSorted()).toEqual(['remove bob', 'update ada {"login":false}'])
 })
 
-test('[DR19] a node that has yet to notice a partition does not undo a change', { tags: 'nightly' }, async () => {
+test('[DR19] a node that has yet to notice a partition does not undo a change', async () => {
   await using it = await halves()
   const { membership } = it.smallerNode.core.machine
   const [other] = membership.members()
@@ -471,7 +466,7 @@ test('[DR19] a node that has yet to notice a partition does not undo a change', 
   expect(it.db.log).toEqual(['update ada {"login":false}'])
 })
 
-test('[DR19] what the larger side has undone is applied again after the partition', { tags: 'nightly' }, async () => {
+test('[DR19] what the larger side has undone is applied again after the partition', async () => {
   await using it = await halves()
   await it.smaller.roles.setDesired('ada', { login: false })
   await it.smaller.roles.deleteDesired('bob')
@@ -511,7 +506,7 @@ const rightsOf = ({ login, grants }: Fields = {}): string[] => [
 
 test(
   '[DR1] after any two concurrent changes, a role has no right that either has revoked',
-  { tags: 'nightly' },
+  { timeout: 400_000 },
   async () => {
     const pairs = Object.keys(edits).flatMap((here) => Object.keys(edits).map((there) => `${here}-${there}`))
     await using it = await halves(pairs, fullAccess)
@@ -523,23 +518,21 @@ test(
     const original = (id: string): string[] => rightsOf(it.db.state.get(id)).filter((right) => right !== 'audit')
     const kept = (id: string): string[] =>
       rightsOf(fullAccess).filter((right) => editsOf(id).every((fields) => rightsOf(fields).includes(right)))
-    await expect.poll(() => pairs.map((id) => [id, original(id)]), soon).toEqual(pairs.map((id) => [id, kept(id)]))
+    await expect
+      .poll(() => pairs.map((id) => [id, original(id)]), afterManyRepairs)
+      .toEqual(pairs.map((id) => [id, kept(id)]))
     await expect
       .poll(() => rightsOf(it.db.state.get('revokePayroll-grant')), soon)
       .toEqual(['login', 'audit', 'readers'])
   },
 )
 
-test(
-  '[DR1] a deleted role that the larger side has restored and changed keeps only that change',
-  { tags: 'nightly' },
-  async () => {
-    await using it = await halves(['ada'], fullAccess)
-    await it.smaller.roles.deleteDesired('ada')
-    await expect.poll(() => it.smaller.space.has('.skein/seen/role/ada'), soon).toBe(false)
-    await it.larger.roles.setDesired('ada', edits['limit'])
-    await expect.poll(() => it.db.state.get('ada'), soon).toEqual(edits['limit'])
-    await it.fleet.heal()
-    await expect.poll(() => it.db.state.get('ada'), soon).toEqual({ limit: 2, login: null, grants: null })
-  },
-)
+test('[DR1] a deleted role that the larger side has restored and changed keeps only that change', async () => {
+  await using it = await halves(['ada'], fullAccess)
+  await it.smaller.roles.deleteDesired('ada')
+  await expect.poll(() => it.smaller.space.has('.skein/seen/role/ada'), soon).toBe(false)
+  await it.larger.roles.setDesired('ada', edits['limit'])
+  await expect.poll(() => it.db.state.get('ada'), soon).toEqual(edits['limit'])
+  await it.fleet.heal()
+  await expect.poll(() => it.db.state.get('ada'), soon).toEqual({ limit: 2, login: null, grants: null })
+})

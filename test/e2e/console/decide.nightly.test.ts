@@ -44,7 +44,7 @@ describeWithFleet('decisions', (stage) => {
     await page.keyboard.press('Control+Enter')
     await enterName(page)
     await heading(page, /^(Approve|Did) refund/)
-    await page.getByRole('status').getByText('Decided: refund-4417').waitFor()
+    await page.getByRole('status').getByText('Decided: Rule one receipt: refund-4417').waitFor()
     const [decided] = await Array.fromAsync(stage.fleet.one.conflicts.list({ space: 'shop', state: 'closed' }))
     expect(decided?.decisions).toMatchObject([
       { agent: 'ada', choice: { kind: 'pick' }, reason: 'the first one was a mistake' },

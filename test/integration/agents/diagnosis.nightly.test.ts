@@ -295,7 +295,8 @@ test('the root cause of each injected fault is diagnosed', async () => {
   space.record('want/plan/small').set({ ...plan, plan: 'small', models: { tokens } })
   space.record('want/plan/paid').set({ ...plan, plan: 'paid', price: 'price_1' })
   space.record('want/plan/strict').set({ ...plan, plan: 'strict', price: 'price_1', unpaid: { stopAfter: '0s' } })
-  const heartbeats = ids.map(() => new AbortController())
+  using agents = new DisposableStack()
+  const heartbeats = ids.map(() => agents.adopt(new AbortController(), (heartbeat) => heartbeat.abort()))
   for (const [at, { agent = {} }] of faults.entries()) {
     const id = ids[at] as string
     const { channels, ...more } = agent as { readonly channels?: object }
