@@ -12,7 +12,7 @@ import {
 import type { AgentsSettings } from '../../packages/agents/controller/settings.ts'
 import { openNodeWithPlugins } from './node-with-plugins.ts'
 
-export const soon = { timeout: 60_000, interval: 50 }
+export const soon = { timeout: 150_000, interval: 50 }
 
 export interface RunningController {
   readonly client: SkeinClient

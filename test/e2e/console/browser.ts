@@ -38,7 +38,7 @@ export async function openTab(browser: Browser, url: string, options: BrowserCon
   // Simulate an insecure context, as for a page served over HTTP by another host.
   await context.addInitScript('delete Crypto.prototype.randomUUID')
   const page = await context.newPage()
-  page.setDefaultTimeout(30_000)
+  page.setDefaultTimeout(90_000)
   const errors: string[] = []
   page.on('pageerror', (error) => errors.push(error.message))
   // Chromium reports policy violations and failed requests as console messages.

@@ -24,7 +24,7 @@ async function expectAccessible(page: Page): Promise<void> {
 const rowsOf = (page: Page, table: string) => page.getByRole('region', { name: table }).locator('tbody tr')
 
 describeInBrowser('the Replication page', (stage) => {
-  test('follows a partition and its repair without a reload', { timeout: 240_000 }, async () => {
+  test('follows a partition and its repair without a reload', async () => {
     await using fleet = await cluster(3, { node: () => ({ plugins: defaultPlugins({}) }) })
     const [near, , far] = fleet.nodes
     await using served = await serveNode(near)
@@ -32,7 +32,6 @@ describeInBrowser('the Replication page', (stage) => {
     await near.space('other').flag('on').enable().reached()
     await using tab = await openTab(stage.browser, `${served.server.url}/#/replication?space=other`)
     const { page } = tab
-    page.setDefaultTimeout(90_000)
     await page.getByLabel('Space', { exact: true }).selectOption('shop')
     await page.getByText('skein peers --clocks --space shop').waitFor()
     await page.getByRole('heading', { name: '3 nodes, converged' }).waitFor()

@@ -21,7 +21,7 @@ export function describeWithFleet(
 ): void {
   describeInBrowser(name, (inBrowser) => {
     const stage = inBrowser as { readonly browser: Browser; fleet: Fleet }
-    beforeAll(async () => void (stage.fleet = await openFleet()), 60_000)
+    beforeAll(async () => void (stage.fleet = await openFleet()))
     afterAll(() => stage.fleet[Symbol.asyncDispose]())
     tests(stage)
   })

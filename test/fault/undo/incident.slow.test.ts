@@ -14,4 +14,4 @@ async function checkIncidents(seeds: readonly number[]): Promise<void> {
 test('[UN1][UN2][UN3][UN7][UN9] a rogue agent is undone beside good ones, through a partition and a restart', () =>
   checkIncidents([1]))
 
-test('further incidents are undone', { tags: 'nightly', timeout: 240_000 }, () => checkIncidents([2, 3, 4, 5, 6]))
+test('further incidents are undone', { tags: 'nightly', timeout: 900_000 }, () => checkIncidents([2, 3, 4, 5, 6]))

@@ -12,8 +12,8 @@ const help = `npm run test:suite -- undo [options]
 Exit code 0: every promise held. 1: one did not. 2: usage.
 `
 
-/** A seed mostly waits for its nodes to reconnect. */
-const seedsAtOnce = 16
+/** A seed often waits for its nodes to reconnect. With more, the nodes of a busy machine time out while they connect. */
+const seedsAtOnce = 4
 
 function parseSettings() {
   const [text, flag] = [{ type: 'string' }, { type: 'boolean' }] as const
