@@ -7,7 +7,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 source .ci/tools.sh
 
 unset SKEIN_TEST_SEED SKEIN_TEST_SIZE
-step_timeout_seconds=3000 # only ends a hang
+step_timeout_seconds=6000 # only ends a hang
 
 logs=$(mktemp -d) || exit 1
 trap 'rm -rf "$logs"' EXIT

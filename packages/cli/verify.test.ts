@@ -1,4 +1,3 @@
-// @module-tag nightly
 /** `verify` where it has something to say: replicas that have seen the same and differ all the same, as a bug would leave them. */
 import { expect, test } from 'vitest'
 import { encodeValue } from '../../src/base/encoding/encode-value.ts'

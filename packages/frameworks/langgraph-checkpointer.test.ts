@@ -1,4 +1,3 @@
-// @module-tag nightly
 /** The checkpointer against a real node: LangGraph's own suite, and the promises that the suite does not know. */
 import { Annotation, Command, DeltaChannel, END, START, StateGraph, interrupt } from '@langchain/langgraph'
 import { BaseCheckpointSaver, emptyCheckpoint, uuid6 } from '@langchain/langgraph-checkpoint'

@@ -28,7 +28,7 @@ export async function bundleScripts(/** @type {string[]} */ entries, /** @type {
     platform: 'node',
     // Its main file loads its parts in a way that cannot be bundled.
     resolve: { alias: { 'jsonc-parser': 'jsonc-parser/lib/esm/main.js' } },
-    // Required by the tiers. test/repo/package.nightly.test.ts checks that no entry point gains an export.
+    // Required by the tiers. test/repo/package.test.ts checks that no entry point gains an export.
     preserveEntrySignatures: 'allow-extension',
     // Not every browser or application bundler understands `using` declarations.
     transform: { target: 'es2024' },

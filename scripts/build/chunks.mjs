@@ -49,7 +49,7 @@ const operationTable = 'packages/client/generated-operations.ts'
 /** What an embedded node with a directory and a listener imports on demand. */
 const embeddedEntries = ['src/store/level.ts', 'src/transport/ws.ts', 'src/transport/dns.ts']
 
-/** What `skein up` imports before it is ready. test/repo/package.nightly.test.ts notices if one is missing. */
+/** What `skein up` imports before it is ready. test/repo/package.test.ts notices if one is missing. */
 const daemonEntries = [
   'packages/cli/daemon/commands.ts',
   'packages/cli/daemon/up.ts',

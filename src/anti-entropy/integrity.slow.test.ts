@@ -1,4 +1,3 @@
-// @module-tag nightly
 import { describe, expect, test } from 'vitest'
 import { noSiblings, type Sibling, type Siblings } from '../crdt/cell-model-and-merge.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'

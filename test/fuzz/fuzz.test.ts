@@ -1,4 +1,3 @@
-// @module-tag nightly
 /** Tests of the fuzzer: it finds injected bugs, and some thousand inputs find no fault in any target. */
 import { describe, expect, test } from 'vitest'
 import { encodeValue } from '../../src/base/encoding/encode-value.ts'

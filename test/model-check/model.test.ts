@@ -1,4 +1,3 @@
-// @module-tag nightly
 /**
  * Explores the model in small scopes, checks that it finds injected bugs, and replays seven scenarios that every real
  * machine must follow in the same way. A scenario names its steps, and each must be possible when its turn comes.

@@ -118,7 +118,7 @@ async function stopAgent(): Promise<void> {
 
 test(
   'the set-up commands, the programs and the demo of the README work in a fresh clone',
-  { tags: 'nightly', timeout: 900_000 },
+  { timeout: 900_000 },
   async ({ skip }) => {
     skip(process.platform === 'win32', 'npm on Windows does not install commands in ~/.local/bin')
     const blocks = blocksOf(page)

@@ -1,4 +1,3 @@
-// @module-tag nightly
 import { expect, test } from 'vitest'
 import { runScenario } from '../../packages/testing/sim/simulation.ts'
 import { hotFieldEvents } from '../support/conflicts/disputing-agents.test-kit.ts'

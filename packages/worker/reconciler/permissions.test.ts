@@ -1,4 +1,3 @@
-// @module-tag nightly
 /** Reconcilers that manage access: wanted changes, wrong lists and partitions, judged by the provider's state and log. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'

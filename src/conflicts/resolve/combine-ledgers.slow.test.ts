@@ -88,7 +88,7 @@ function play(seed: number, { hasPolicy, fault }: Scenario): { wrong: string[]; 
   }
 }
 
-test.each(runs)('[M92] with the policy, every number equals the ledgers (seed %i)', { tags: 'nightly' }, (seed) => {
+test.each(runs)('[M92] with the policy, every number equals the ledgers (seed %i)', (seed) => {
   expect(play(seed, { hasPolicy: true })).toEqual({ wrong: [], open: [] })
 })
 
@@ -98,7 +98,6 @@ test.each(runs)('[M92] after the decisions of callers, every number equals the l
 
 test.each(runs.flatMap((seed) => (['snapshots', 'unlogged'] as const).map((fault) => ({ seed, fault }))))(
   '[M93] with the fault $fault, a number equals the ledgers or its conflict stays open (seed $seed)',
-  { tags: 'nightly' },
   ({ seed, fault }) => {
     const { wrong, open } = play(seed, { fault })
     expect(wrong.filter((key) => !open.includes(key))).toEqual([])

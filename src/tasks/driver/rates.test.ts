@@ -1,4 +1,3 @@
-// @module-tag nightly
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { expect, onTestFinished, test } from 'vitest'
@@ -74,7 +73,7 @@ console.log('full')
 setInterval(() => undefined, 1_000)
 `
 
-test('[TA28] a node that was killed still respects the limit after its restart', { tags: 'nightly' }, async () => {
+test('[TA28] a node that was killed still respects the limit after its restart', async () => {
   await using folder = await temporaryDir()
   const args = ['--input-type=module', '--eval', program, '--', folder.path('data')]
   const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
@@ -92,25 +91,21 @@ test('[TA28] a node that was killed still respects the limit after its restart',
   expect(maxWithin(times, killed.perMs)).toBe(killed.limit)
 })
 
-test(
-  '[TA28] a node that restarts alone does not grant itself rights that other nodes hold',
-  { tags: 'nightly' },
-  async () => {
-    await using folder = await temporaryDir()
-    const bob = await openNode({ dir: folder.path('bob'), listen: 'ws://127.0.0.1:0' })
-    const open = (join: readonly string[]) => openNode({ dir: folder.path('data'), agent: 'ann', join })
-    const before = await open(bob.status().addresses)
-    // No reservation expires during the test.
-    await before.space('shop').record('rate/pay').set({ limit: killed.limit, perMs: 3_600_000 }).durable
-    for (let at = 0; at < 9; at++) await before.space('shop').tasks.add(`pay/${at}`, { input: at })
-    expect(await before.space('shop').tasks.next(['pay'], { waitMs: 15_000 })).toBeDefined()
-    await bob.synced()
-    // Closing hands the node's rights to the other node.
-    await before.close()
-    await bob.close()
-    const after = await open([])
-    onTestFinished(() => after.close())
-    expect(await after.space('shop').tasks.next(['pay'], { waitMs: 1_000 })).toBeUndefined()
-    expect(after.space('shop').budget('.skein/rate/pay').get().value.granted).toBe(killed.limit)
-  },
-)
+test('[TA28] a node that restarts alone does not grant itself rights that other nodes hold', async () => {
+  await using folder = await temporaryDir()
+  const bob = await openNode({ dir: folder.path('bob'), listen: 'ws://127.0.0.1:0' })
+  const open = (join: readonly string[]) => openNode({ dir: folder.path('data'), agent: 'ann', join })
+  const before = await open(bob.status().addresses)
+  // No reservation expires during the test.
+  await before.space('shop').record('rate/pay').set({ limit: killed.limit, perMs: 3_600_000 }).durable
+  for (let at = 0; at < 9; at++) await before.space('shop').tasks.add(`pay/${at}`, { input: at })
+  expect(await before.space('shop').tasks.next(['pay'], { waitMs: 15_000 })).toBeDefined()
+  await bob.synced()
+  // Closing hands the node's rights to the other node.
+  await before.close()
+  await bob.close()
+  const after = await open([])
+  onTestFinished(() => after.close())
+  expect(await after.space('shop').tasks.next(['pay'], { waitMs: 1_000 })).toBeUndefined()
+  expect(after.space('shop').budget('.skein/rate/pay').get().value.granted).toBe(killed.limit)
+})

@@ -1,4 +1,3 @@
-// @module-tag nightly
 /**
  * An agent with the fleet guide's token calls every operation that writes, with generated arguments, on two hosts beside
  * a trusted worker. A new operation, argument or type is covered without a change here.
@@ -20,7 +19,7 @@ import { checkUndo, GoodWork } from './undone.ts'
 import type { Keywords } from './worst-inputs.ts'
 
 const space = 'shop'
-/** About as many values of one kind are tried for an operation. The nightly run draws a sample of those that have more. */
+/** About as many values of one kind are tried for an operation. The gate draws a sample of those that have more. */
 const maxValues = sized(200, 2_000)
 const callsInFlight = 8
 const maxPurgedKeys = 10_000

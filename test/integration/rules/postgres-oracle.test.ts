@@ -55,7 +55,7 @@ test('[M130] a node rejects a write exactly if PostgreSQL does', async () => {
   expect(expected.filter((event) => !events.has(event))).toEqual([])
 })
 
-test('[M131] every node lists exactly the violations that SQL finds after a merge', { tags: 'nightly' }, async () => {
+test('[M131] every node lists exactly the violations that SQL finds after a merge', async () => {
   const events = new Set<string>()
   for (const seed of seeds(7, 150)) for (const kind of kinds) await compareViolations(seed, kind, events)
   if (!coversRareEvents) return

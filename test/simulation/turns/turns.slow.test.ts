@@ -1,4 +1,3 @@
-// @module-tag nightly
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { Liveness } from '../../../src/coordination/liveness.ts'
 import { Tickets } from '../../../src/coordination/tickets.ts'
