@@ -12,8 +12,8 @@ const help = `npm run test:suite -- undo [options]
 Exit code 0: every promise held. 1: one did not. 2: usage.
 `
 
-/** A seed mostly waits for its nodes to reconnect. */
-const seedsAtOnce = 16
+/** A seed often waits for its nodes to reconnect. With more, the nodes of a busy machine time out while they connect. */
+const seedsAtOnce = 4
 
 function parseSettings() {
   const [text, flag] = [{ type: 'string' }, { type: 'boolean' }] as const
@@ -61,4 +61,7 @@ print(
   `damaged entries: ${totals.right} right, ${totals.rightAndListed} right but listed, ${totals.listed} wrong and listed`,
 )
 print(`good records that lost their place to a rogue: ${totals.losers}`)
-process.exit(totals.failed === 0 ? 0 : 1)
+// Listing everything would keep the promise too.
+const listsTooMuch = totals.right <= totals.rightAndListed + totals.listed
+if (listsTooMuch) print('FAILED: the undos have listed at least as many entries as they have repaired unaided')
+process.exit(totals.failed === 0 && !listsTooMuch ? 0 : 1)
